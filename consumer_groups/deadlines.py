@@ -87,19 +87,27 @@ class _MemberTimers:
     def earliest_deadline(self, no_progress_ms: float | None) -> tuple[float, ExpiryCause]:
         """Return the member's earliest deadline and its cause."""
         info = self.member.info
-        first = (self.last_contact_ms + info.session_timeout_ms, ExpiryCause.SESSION)
+        earliest_expiry = (self.last_contact_ms + info.session_timeout_ms, ExpiryCause.SESSION)
         if self.revoked_at_ms or self.member.awaited:
             rebalance_deadline_ms = (
                 min(self.revoked_at_ms.values(), default=self.awaited_since_ms)
                 + info.rebalance_timeout_ms
             )
-            first = min(
-                first, (rebalance_deadline_ms, ExpiryCause.REBALANCE), key=lambda each: each[0]
+            earliest_expiry = min(
+                earliest_expiry,
+                (rebalance_deadline_ms, ExpiryCause.REBALANCE),
+                key=lambda expiry: expiry[0],
             )
         if no_progress_ms is not None and self.member.owned:
-            stuck = self.last_progress_ms + no_progress_ms
-            first = min(first, (stuck, ExpiryCause.NO_PROGRESS), key=lambda each: each[0])
-        return max(first[0], self.expiry_reported_ms + EXPIRY_RETRY_MS), first[1]
+            progress_deadline_ms = self.last_progress_ms + no_progress_ms
+            earliest_expiry = min(
+                earliest_expiry,
+                (progress_deadline_ms, ExpiryCause.NO_PROGRESS),
+                key=lambda expiry: expiry[0],
+            )
+        return max(earliest_expiry[0], self.expiry_reported_ms + EXPIRY_RETRY_MS), earliest_expiry[
+            1
+        ]
 
 
 @dataclass(slots=True)
@@ -135,57 +143,64 @@ class MemberDeadlines:
 
     def record_contact(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Renew a member's session. An unknown member is ignored."""
-        watched = self._timers_by_member.get((name, member_id))
-        if watched is not None:
-            watched.last_contact_ms = now_ms
+        timers = self._timers_by_member.get((name, member_id))
+        if timers is not None:
+            timers.last_contact_ms = now_ms
 
     def record_progress(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Record that the member processed records, or that it had none to process."""
-        watched = self._timers_by_member.get((name, member_id))
-        if watched is not None:
-            watched.last_progress_ms = now_ms
+        timers = self._timers_by_member.get((name, member_id))
+        if timers is not None:
+            timers.last_progress_ms = now_ms
 
     def update_group(self, name: GroupName, group: Group | None, now_ms: float) -> bool:
         """Start and stop timers to match a group's new state. Return whether its members changed.
 
         `group` is None if the group was deleted.
         """
-        before = self._groups.get(name)
+        last_seen_state = self._groups.get(name)
         if group is None:
-            for member_id in before.members if before is not None else ():
+            for member_id in last_seen_state.members if last_seen_state is not None else ():
                 self._timers_by_member.pop((name, member_id), None)
             self._groups.pop(name, None)
             return True
-        if before is None:
-            before = self._groups[name] = _LastSeenGroupState()
-        members_changed = group.members is not before.members
+        if last_seen_state is None:
+            last_seen_state = self._groups[name] = _LastSeenGroupState()
+        members_changed = group.members is not last_seen_state.members
         if members_changed:
-            self._update_members(name, group, before.members, now_ms)
-        if group.owners is not before.owners or group.topics is not before.topics:
-            known = before.unowned_since_ms
-            before.unowned_since_ms = {p: known.get(p, now_ms) for p in unowned_partitions(group)}
-        before.members, before.owners, before.topics = group.members, group.owners, group.topics
+            self._update_members(name, group, last_seen_state.members, now_ms)
+        if group.owners is not last_seen_state.owners or group.topics is not last_seen_state.topics:
+            unowned_since_ms = last_seen_state.unowned_since_ms
+            last_seen_state.unowned_since_ms = {
+                partition: unowned_since_ms.get(partition, now_ms)
+                for partition in unowned_partitions(group)
+            }
+        last_seen_state.members, last_seen_state.owners, last_seen_state.topics = (
+            group.members,
+            group.owners,
+            group.topics,
+        )
         return members_changed
 
     def take_due_expiries(self, now_ms: float, wall_ms: int) -> list[ExpireMember]:
         """Return an ExpireMember command for each member that has timed out.
 
-        A member that is still in its group after RETRY_MS is returned again.
+        A member that is still in its group after EXPIRY_RETRY_MS is returned again.
         """
-        found = []
+        expire_commands = []
         while self._deadline_heap and self._deadline_heap[0][0] <= now_ms:
-            at_ms, key = heapq.heappop(self._deadline_heap)
-            watched = self._timers_by_member.get(key)
-            if watched is None or watched.scheduled_ms != at_ms:
+            scheduled_ms, key = heapq.heappop(self._deadline_heap)
+            timers = self._timers_by_member.get(key)
+            if timers is None or timers.scheduled_ms != scheduled_ms:
                 continue
-            watched.scheduled_ms = float("inf")
-            due_ms, cause = watched.earliest_deadline(self._no_progress_timeout_ms)
+            timers.scheduled_ms = float("inf")
+            due_ms, cause = timers.earliest_deadline(self._no_progress_timeout_ms)
             if due_ms <= now_ms:
-                epoch = watched.member.epoch
-                found.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
-                watched.expiry_reported_ms = now_ms
-            self._schedule_deadline(key, watched)
-        return found
+                epoch = timers.member.epoch
+                expire_commands.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
+                timers.expiry_reported_ms = now_ms
+            self._schedule_deadline(key, timers)
+        return expire_commands
 
     def next_deadline_ms(self) -> float | None:
         """Return when to call `take_due_expiries` next, or None if no timer is running.
@@ -197,26 +212,26 @@ class MemberDeadlines:
     def stalled_members(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
         """Return the members that own partitions but have made no progress for at least `bound_ms`."""
         return [
-            StalledMember(*key, now_ms - watched.last_progress_ms)
-            for key, watched in self._timers_by_member.items()
-            if watched.member.owned and now_ms - watched.last_progress_ms >= bound_ms
+            StalledMember(*key, now_ms - timers.last_progress_ms)
+            for key, timers in self._timers_by_member.items()
+            if timers.member.owned and now_ms - timers.last_progress_ms >= bound_ms
         ]
 
     def inactivity_of(
         self, name: GroupName, member_id: MemberId, now_ms: float
     ) -> MemberInactivity | None:
         """Return the time since the member's last heartbeat and progress, or None if it is unknown."""
-        watched = self._timers_by_member.get((name, member_id))
-        if watched is None:
+        timers = self._timers_by_member.get((name, member_id))
+        if timers is None:
             return None
-        idle_ms = now_ms - watched.last_progress_ms if watched.member.owned else 0.0
-        return MemberInactivity(now_ms - watched.last_contact_ms, idle_ms)
+        idle_ms = now_ms - timers.last_progress_ms if timers.member.owned else 0.0
+        return MemberInactivity(now_ms - timers.last_contact_ms, idle_ms)
 
     def unowned_durations_ms(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
         """Return how long each unowned partition of the group has had no owner, in ms."""
         group = self._groups.get(name)
-        since = group.unowned_since_ms if group is not None else {}
-        return {partition: now_ms - since_ms for partition, since_ms in since.items()}
+        unowned_since_ms = group.unowned_since_ms if group is not None else {}
+        return {partition: now_ms - since_ms for partition, since_ms in unowned_since_ms.items()}
 
     def unowned_partitions(self, now_ms: float, bound_ms: float) -> list[UnownedPartition]:
         """Return the subscribed partitions that have had no owner for at least `bound_ms`."""
@@ -228,41 +243,48 @@ class MemberDeadlines:
         ]
 
     def _update_members(
-        self, name: GroupName, group: Group, before: Mapping[MemberId, Member], now_ms: float
+        self,
+        name: GroupName,
+        group: Group,
+        previous_members: Mapping[MemberId, Member],
+        now_ms: float,
     ) -> None:
-        for member_id in before:
+        for member_id in previous_members:
             if member_id not in group.members:
                 self._timers_by_member.pop((name, member_id), None)
         for member_id, member in group.members.items():
-            if before.get(member_id) is member:
+            if previous_members.get(member_id) is member:
                 continue
             key = (name, member_id)
-            watched = self._timers_by_member.get(key)
-            if watched is None:
+            timers = self._timers_by_member.get(key)
+            if timers is None:
                 revoked_ms = dict.fromkeys(member.revoking, now_ms)
-                watched = self._timers_by_member[key] = _MemberTimers(
+                timers = self._timers_by_member[key] = _MemberTimers(
                     member, now_ms, now_ms, revoked_ms, now_ms
                 )
             else:
-                if not watched.member.owned:
-                    watched.last_progress_ms = now_ms
-                if not watched.member.awaited or watched.member.epoch != member.epoch:
-                    watched.awaited_since_ms = now_ms
+                if not timers.member.owned:
+                    timers.last_progress_ms = now_ms
+                if not timers.member.awaited or timers.member.epoch != member.epoch:
+                    timers.awaited_since_ms = now_ms
                 # A new epoch means that the member has completed all earlier revocations.
-                known = watched.revoked_at_ms if watched.member.epoch == member.epoch else {}
-                watched.revoked_at_ms = {p: known.get(p, now_ms) for p in member.revoking}
-                watched.member = member
-            self._schedule_deadline(key, watched)
+                revoked_at_ms = timers.revoked_at_ms if timers.member.epoch == member.epoch else {}
+                timers.revoked_at_ms = {
+                    partition: revoked_at_ms.get(partition, now_ms) for partition in member.revoking
+                }
+                timers.member = member
+            self._schedule_deadline(key, timers)
 
-    def _schedule_deadline(self, key: MemberKey, watched: _MemberTimers) -> None:
+    def _schedule_deadline(self, key: MemberKey, timers: _MemberTimers) -> None:
         """Push the member's deadline onto the heap, unless it already has an earlier entry."""
-        due_ms, _ = watched.earliest_deadline(self._no_progress_timeout_ms)
-        if due_ms >= watched.scheduled_ms:
+        due_ms, _ = timers.earliest_deadline(self._no_progress_timeout_ms)
+        if due_ms >= timers.scheduled_ms:
             return
-        watched.scheduled_ms = due_ms
+        timers.scheduled_ms = due_ms
         heapq.heappush(self._deadline_heap, (due_ms, key))
         if len(self._deadline_heap) > 2 * len(self._timers_by_member) + HEAP_SLACK:
             self._deadline_heap = [
-                (each.scheduled_ms, k) for k, each in self._timers_by_member.items()
+                (member_timers.scheduled_ms, member_key)
+                for member_key, member_timers in self._timers_by_member.items()
             ]
             heapq.heapify(self._deadline_heap)

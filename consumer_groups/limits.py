@@ -51,21 +51,21 @@ PATTERN_CACHE_MAX: Final = 1_000
 """The most sets of states that a matcher caches."""
 
 
-def available_to_user(limit: int, used: int, held: int) -> int:
+def available_to_user(limit: int, total_usage: int, user_usage: int) -> int:
     """Return how much more of a coordinator's limit a user may take.
 
-    `used` is what all users hold together, and `held` is this user's part. Users who hold little may
+    `total_usage` is what all users hold together, and `user_usage` is this user's part. Users who hold little may
     use a reserve above the limit. This is the rule of the node's other shared limits
     (docs/explanation/sharing.md). It is repeated here because this package imports no other.
     """
-    return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
+    return max(0, limit - total_usage, (limit + limit // 4 - total_usage - user_usage) // 2)
 
 
-def describe_user_share(user: str, held: int) -> str:
+def describe_user_share(user: str, user_usage: int) -> str:
     """Return text to append to a "limit reached" error, which says how much the user holds.
 
     It is empty for a caller without a login.
     """
     if not user:
         return ""
-    return f" (the groups of {user} hold {held}, and the reserve is kept for users who hold less)"
+    return f" (the groups of {user} hold {user_usage}, and the reserve is kept for users who hold less)"

@@ -108,7 +108,10 @@ class TopicView:
     def partitions(self) -> Iterable[TopicPartition]:
         """Return all partitions of the topic, in ascending order."""
         topic_id = self.topic_id
-        return (TopicPartition(topic_id, PartitionNumber(n)) for n in range(self.partition_count))
+        return (
+            TopicPartition(topic_id, PartitionNumber(number))
+            for number in range(self.partition_count)
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,8 +26,10 @@ def is_defect(error: BaseException) -> bool:
     Normal failures are replication errors, failed calls, timeouts, cancellations, and the errors of
     higher layers, which all have an enum member as their `reason` attribute.
     """
-    expected = (ReplicationError, CallFailed, TimeoutError, asyncio.CancelledError)
-    return not (isinstance(error, expected) or isinstance(getattr(error, "reason", None), Enum))
+    expected_errors = (ReplicationError, CallFailed, TimeoutError, asyncio.CancelledError)
+    return not (
+        isinstance(error, expected_errors) or isinstance(getattr(error, "reason", None), Enum)
+    )
 
 
 def report_defect(error: BaseException, work: str) -> None:

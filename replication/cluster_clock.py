@@ -170,9 +170,9 @@ class ClusterClock:
     def peer_clocks_ahead_ms(self) -> Mapping[NodeId, float]:
         """Return how far each other node's clock is ahead of the cluster's time, if recently read."""
         return {
-            node_id: reading.origin_ms - self._time_at_elapsed_zero_ms
-            for node_id, reading in self._peer_clock_readings.items()
-            if reading.origin_ms is not None and self._is_fresh(reading)
+            node_id: clock_reading.origin_ms - self._time_at_elapsed_zero_ms
+            for node_id, clock_reading in self._peer_clock_readings.items()
+            if clock_reading.origin_ms is not None and self._is_fresh(clock_reading)
         }
 
     # -- comparing -----------------------------------------------------------------------------
@@ -193,7 +193,7 @@ class ClusterClock:
         self, readings: dict[NodeId, _ClockReading], node_id: NodeId, sent_ms: int, wall_ms: int
     ) -> None:
         now_ms = self.elapsed_ms()
-        before = readings.get(node_id)
+        previous_reading = readings.get(node_id)
         if not wall_ms:
             readings[node_id] = _ClockReading(None, 0.0, now_ms)
         else:
@@ -202,70 +202,81 @@ class ClusterClock:
                 return  # The reading is too imprecise.
             origin_ms = wall_ms - (sent_ms + now_ms) / 2
             if (
-                before is not None
-                and before.origin_ms is not None
-                and before.round_trip_ms < round_trip_ms
-                and abs(before.origin_ms - origin_ms) <= round_trip_ms  # or it was stepped
-                and now_ms - before.taken_ms < READING_KEPT_MS
+                previous_reading is not None
+                and previous_reading.origin_ms is not None
+                and previous_reading.round_trip_ms < round_trip_ms
+                and abs(previous_reading.origin_ms - origin_ms)
+                <= round_trip_ms  # or it was stepped
+                and now_ms - previous_reading.taken_ms < READING_KEPT_MS
             ):
                 return
             readings[node_id] = _ClockReading(origin_ms, round_trip_ms, now_ms)
         if not self._was_confirmed:
             self.compare_clocks(self._other_nodes)
 
-    def compare_clocks(self, others: Sequence[NodeId]) -> None:
+    def compare_clocks(self, other_nodes: Sequence[NodeId]) -> None:
         """Compute the cluster's time from the recorded clocks, and update `state`.
 
-        Call this with each heartbeat. `others` are the other nodes of the cluster.
+        Call this with each heartbeat. `other_nodes` are the other nodes of the cluster.
         """
-        self._other_nodes = others
-        known = frozenset(others)
+        self._other_nodes = other_nodes
+        other_node_ids = frozenset(other_nodes)
         self._peer_clock_readings = {
-            node_id: reading
-            for node_id, reading in self._peer_clock_readings.items()
-            if node_id in known and (reading.origin_ms is None or self._is_fresh(reading))
+            node_id: clock_reading
+            for node_id, clock_reading in self._peer_clock_readings.items()
+            if node_id in other_node_ids
+            and (clock_reading.origin_ms is None or self._is_fresh(clock_reading))
         }
         self._controller_readings = {
-            n: each for n, each in self._controller_readings.items() if self._is_fresh(each)
+            node_id: clock_reading
+            for node_id, clock_reading in self._controller_readings.items()
+            if self._is_fresh(clock_reading)
         }
         elapsed_ms = self.elapsed_ms()
-        own_ms = self.own_wall_ms() - elapsed_ms
-        clocks = [own_ms]
-        nodes = 1 + len(others)
-        for reading in self._peer_clock_readings.values():
-            if reading.origin_ms is None:
-                nodes -= 1
+        own_origin_ms = self.own_wall_ms() - elapsed_ms
+        origins_ms = [own_origin_ms]
+        node_count = 1 + len(other_nodes)
+        for clock_reading in self._peer_clock_readings.values():
+            if clock_reading.origin_ms is None:
+                node_count -= 1
             else:
-                clocks.append(reading.origin_ms)
-        clocks.sort()
-        median_ms = clocks[len(clocks) // 2]
-        near = sum(abs(clock_ms - median_ms) <= self.offset_max_ms for clock_ms in clocks)
-        reported = sorted(
-            r.origin_ms for r in self._controller_readings.values() if r.origin_ms is not None
+                origins_ms.append(clock_reading.origin_ms)
+        origins_ms.sort()
+        median_ms = origins_ms[len(origins_ms) // 2]
+        agreeing_count = sum(
+            abs(origin_ms - median_ms) <= self.offset_max_ms for origin_ms in origins_ms
         )
-        self._has_majority = 2 * near > nodes
+        controller_origins_ms = sorted(
+            clock_reading.origin_ms
+            for clock_reading in self._controller_readings.values()
+            if clock_reading.origin_ms is not None
+        )
+        self._has_majority = 2 * agreeing_count > node_count
         if self._has_majority:
             self._confirm_time(median_ms, elapsed_ms)
-        elif reported:
-            self._confirm_time(reported[len(reported) // 2], elapsed_ms)
+        elif controller_origins_ms:
+            self._confirm_time(controller_origins_ms[len(controller_origins_ms) // 2], elapsed_ms)
         else:
             self.confirmed.clear()
             if not self._was_confirmed:
-                self._time_at_elapsed_zero_ms = clocks[-1]
-        if self._was_confirmed and abs(own_ms - self._time_at_elapsed_zero_ms) > self.offset_max_ms:
+                self._time_at_elapsed_zero_ms = origins_ms[-1]
+        if (
+            self._was_confirmed
+            and abs(own_origin_ms - self._time_at_elapsed_zero_ms) > self.offset_max_ms
+        ):
             self._last_wrong_at_ms = elapsed_ms
         if elapsed_ms - self._last_wrong_at_ms < DISTRUST_PERIOD_MS:
             self.state = ClockState.WRONG
         elif self.confirmed.is_set():
             self.state = ClockState.AGREES
-        elif near < len(clocks) and not self._was_confirmed:
+        elif agreeing_count < len(origins_ms) and not self._was_confirmed:
             self.state = ClockState.DISPUTED
         else:
             self.state = ClockState.UNCONFIRMED
         self._on_compared(self)
 
-    def _is_fresh(self, reading: _ClockReading) -> bool:
-        return self.elapsed_ms() - reading.taken_ms <= READING_MAX_AGE_MS
+    def _is_fresh(self, clock_reading: _ClockReading) -> bool:
+        return self.elapsed_ms() - clock_reading.taken_ms <= READING_MAX_AGE_MS
 
     def _confirm_time(self, origin_ms: float, elapsed_ms: float) -> None:
         step_ms = origin_ms - self._time_at_elapsed_zero_ms

@@ -45,8 +45,8 @@ class NotLeader(ReplicationError):
         self.group_id = group_id
         self.term = term
         self.leader = leader
-        known = f"node {leader} does" if leader is not None else "no leader is known"
-        super().__init__(f"this node does not lead group {group_id} in term {term}; {known}")
+        leader_hint = f"node {leader} does" if leader is not None else "no leader is known"
+        super().__init__(f"this node does not lead group {group_id} in term {term}; {leader_hint}")
 
 
 class LeadershipLost(ReplicationError):

@@ -72,10 +72,10 @@ class GroupObserver(Protocol):
 class SnapshotSource(Protocol):
     """The state machine that runs on a Raft group, which the group can ask for a snapshot."""
 
-    def save_snapshot_soon(self, through: Position) -> bool:
+    def save_snapshot_soon(self, end_position: Position) -> bool:
         """Schedule a snapshot of the state machine, even if one was already saved at this position.
 
-        Return False if the state machine has not yet applied every entry below `through`, or has
+        Return False if the state machine has not yet applied every entry below `end_position`, or has
         stopped.
         """
         ...
@@ -162,7 +162,7 @@ class ReplicatedGroup(Protocol):
         """Begin a `read_barrier`, and return its future. The future is shared, so never cancel it."""
         ...
 
-    async def transfer_leadership(self, to: NodeId) -> None:
+    async def transfer_leadership(self, target_node: NodeId) -> None:
         """Transfer leadership, and return when another node leads. Raises if that times out."""
         ...
 
@@ -191,11 +191,11 @@ class ReplicatedGroup(Protocol):
         """Register the state machine that runs on this group from now on."""
         ...
 
-    def request_snapshot(self, through: Position) -> bool:
+    def request_snapshot(self, end_position: Position) -> bool:
         """Ask the state machine to save a snapshot soon.
 
-        Use this when the existing snapshot, or part of the log below `through`, is damaged. Return
-        False if no state machine runs here or if it has not reached `through`.
+        Use this when the existing snapshot, or part of the log below `end_position`, is damaged. Return
+        False if no state machine runs here or if it has not reached `end_position`.
         """
         ...
 
@@ -332,7 +332,7 @@ class GroupHost(Protocol):
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
-        lost: Sequence[ReplicaId] = (),
+        lost_replicas: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
         """Return what `force_membership` would do now. Raises UnknownGroup or RecoveryRefused."""
         ...
@@ -341,7 +341,7 @@ class GroupHost(Protocol):
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
-        lost: Sequence[ReplicaId] = (),
+        lost_replicas: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
         """Force the group to continue with this replica's log, and the survivors as its only
         voters.
@@ -353,7 +353,7 @@ class GroupHost(Protocol):
         Args:
             group_id: A group that has a replica on this node.
             survivors: The members to keep, including the local replica.
-            lost: Members that no longer participate although their nodes are alive.
+            lost_replicas: Members that no longer participate although their nodes are alive.
 
         Raises:
             UnknownGroup: This node has no replica of the group.

@@ -202,10 +202,10 @@ class ReplicaLog(Protocol):
         """
         ...
 
-    async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
-        """Durably store a state machine's snapshot, which covers all entries below `through`.
+    async def save_snapshot(self, end_position: LogPosition, data: bytes) -> None:
+        """Durably store a state machine's snapshot, which covers all entries below `end_position`.
 
-        Whole segments below `through` are then deleted, which moves `start`.
+        Whole segments below `end_position` are then deleted, which moves `start`.
         """
         ...
 
@@ -340,8 +340,8 @@ class LogInstaller(Protocol):
 class LogListener(Protocol):
     """Receives write completions and failures from the storage, on the event loop."""
 
-    def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        """Handle completed writes. `completed` has the newest durable write of each group."""
+    def writes_completed(self, completed_writes: Sequence[tuple[GroupId, WriteSequence]]) -> None:
+        """Handle completed writes. `completed_writes` has the newest durable write of each group."""
         ...
 
     def storage_failed(self, error: Exception) -> None:

@@ -50,8 +50,8 @@ class Random(Protocol):
         """Return a uniformly distributed number in [0, 1)."""
         ...
 
-    def getrandbits(self, k: int, /) -> int:
-        """Return a uniformly distributed integer in [0, 2^k)."""
+    def getrandbits(self, bit_count: int, /) -> int:
+        """Return a uniformly distributed integer in [0, 2^bit_count)."""
         ...
 
 

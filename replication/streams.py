@@ -65,7 +65,7 @@ class StreamOutbox(ABC):
     async def drain(self, stream: ClientStream | ServerStream) -> None:
         """Send the messages on this stream until the task is cancelled. Raises CallFailed."""
         self._loop = asyncio.get_running_loop()
-        direct = stream if isinstance(stream, DirectStream) else None
+        direct_stream = stream if isinstance(stream, DirectStream) else None
         try:
             while True:
                 message = self._blocked_message
@@ -74,7 +74,7 @@ class StreamOutbox(ABC):
                 if message is not None or (message := self.take_next_message()) is not None:
                     await stream.send(message)
                 else:
-                    self._idle_stream = direct
+                    self._idle_stream = direct_stream
                     await self._sender_wakeup.wait()
         finally:
             self._blocked_message = self._idle_stream = None

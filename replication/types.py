@@ -117,12 +117,15 @@ class Membership:
         """Return every member once, sorted by replica id."""
         if not self.learners and not self.old_voters:
             return self.voters
-        every = {r.replica_id: r for r in (*self.learners, *self.old_voters, *self.voters)}
-        return tuple(every[key] for key in sorted(every))
+        replicas_by_id = {
+            replica.replica_id: replica
+            for replica in (*self.learners, *self.old_voters, *self.voters)
+        }
+        return tuple(replicas_by_id[replica_id] for replica_id in sorted(replicas_by_id))
 
     def is_voter(self, replica_id: ReplicaId) -> bool:
         """Return whether the replica is a voter in the new or the old configuration."""
-        return replica_id in [r.replica_id for r in self.voters + self.old_voters]
+        return replica_id in [voter.replica_id for voter in self.voters + self.old_voters]
 
     def find(self, replica_id: ReplicaId) -> Replica | None:
         """Return the member with this id, or None."""
@@ -248,6 +251,6 @@ def split_128_bits(identity: int) -> tuple[int, int]:
     return identity >> 64, identity & (1 << 64) - 1
 
 
-def join_128_bits(high: int, low: int) -> int:
+def join_128_bits(high_bits: int, low_bits: int) -> int:
     """Join the high and low 64 bits of a 128-bit id. This is the inverse of `split_128_bits`."""
-    return high << 64 | low
+    return high_bits << 64 | low_bits

@@ -20,8 +20,8 @@ class Wakeup:
 
     def wait(self) -> asyncio.Future[None]:
         """Return a future that the next `notify` completes."""
-        last = self._waiter
-        loop = asyncio.get_running_loop() if last is None else last.get_loop()
+        previous_waiter = self._waiter
+        loop = asyncio.get_running_loop() if previous_waiter is None else previous_waiter.get_loop()
         self._waiter = loop.create_future()
         return self._waiter
 

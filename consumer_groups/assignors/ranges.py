@@ -32,19 +32,24 @@ class RangeAssignor:
         partition_counts: Mapping[TopicId, int],
         previous: Mapping[MemberId, Sequence[TopicPartition]],
     ) -> Assignment:
-        of_topic: dict[TopicId, list[MemberId]] = {}
+        members_by_topic: dict[TopicId, list[MemberId]] = {}
         for subscriber in subscribers:
             for topic_id in subscriber.topics:
-                of_topic.setdefault(topic_id, []).append(subscriber.member_id)
-        assigned: dict[MemberId, list[TopicPartition]] = {s.member_id: [] for s in subscribers}
-        for topic_id in sorted(of_topic):
-            members = of_topic[topic_id]
-            size, longer = divmod(partition_counts[topic_id], len(members))
+                members_by_topic.setdefault(topic_id, []).append(subscriber.member_id)
+        partitions_by_member: dict[MemberId, list[TopicPartition]] = {
+            subscriber.member_id: [] for subscriber in subscribers
+        }
+        for topic_id in sorted(members_by_topic):
+            members = members_by_topic[topic_id]
+            base_count, remainder = divmod(partition_counts[topic_id], len(members))
             start = 0
-            for place, member_id in enumerate(members):
-                end = start + size + (place < longer)
-                assigned[member_id] += [
-                    TopicPartition(topic_id, PartitionNumber(n)) for n in range(start, end)
+            for member_index, member_id in enumerate(members):
+                end = start + base_count + (member_index < remainder)
+                partitions_by_member[member_id] += [
+                    TopicPartition(topic_id, PartitionNumber(number))
+                    for number in range(start, end)
                 ]
                 start = end
-        return {member_id: tuple(partitions) for member_id, partitions in assigned.items()}
+        return {
+            member_id: tuple(partitions) for member_id, partitions in partitions_by_member.items()
+        }

@@ -38,12 +38,12 @@ def check_group_name(name: GroupName) -> None:
     """Raise INVALID_GROUP_NAME unless the name is valid."""
     if len(name) <= NAME_CHARACTERS_MAX and name.isprintable() and name not in {"", ".", ".."}:
         return
-    shown = ascii(name[:NAME_CHARACTERS_MAX])
+    quoted_name = ascii(name[:NAME_CHARACTERS_MAX])
     raise GroupError(
         GroupErrorReason.INVALID_GROUP_NAME,
-        f"group name {shown} ({len(name)} characters) is not allowed: 1 to {NAME_CHARACTERS_MAX}"
+        f"group name {quoted_name} ({len(name)} characters) is not allowed: 1 to {NAME_CHARACTERS_MAX}"
         " printable characters, and not '.' or '..'",
-        {"name": shown, "length": str(len(name)), "maximum": str(NAME_CHARACTERS_MAX)},
+        {"name": quoted_name, "length": str(len(name)), "maximum": str(NAME_CHARACTERS_MAX)},
     )
 
 
@@ -52,16 +52,18 @@ def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
 
     A pattern is not validated until it is compiled.
     """
-    plain = re.sub("[+/=]", "_", info.member_id) if polls else info.member_id  # Kafka uses base64.
-    if not _is_valid_name(plain, MEMBER_ID_CHARACTERS_MAX):
+    normalized_member_id = (
+        re.sub("[+/=]", "_", info.member_id) if polls else info.member_id
+    )  # Kafka uses base64.
+    if not _is_valid_name(normalized_member_id, MEMBER_ID_CHARACTERS_MAX):
         raise _invalid_name_error("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
     if info.instance_id and not _is_valid_name(info.instance_id, NAME_CHARACTERS_MAX):
         raise _invalid_name_error("instance id", info.instance_id, NAME_CHARACTERS_MAX)
-    for what, text in (("client id", info.client_id), ("client host", info.client_host)):
+    for field_name, text in (("client id", info.client_id), ("client host", info.client_host)):
         if len(text) > CLIENT_CHARACTERS_MAX or not text.isprintable():
             raise GroupError(
                 GroupErrorReason.INVALID_REQUEST,
-                f"{what} {text[:CLIENT_CHARACTERS_MAX]!a} ({len(text)} characters) is not"
+                f"{field_name} {text[:CLIENT_CHARACTERS_MAX]!a} ({len(text)} characters) is not"
                 f" printable text of at most {CLIENT_CHARACTERS_MAX} characters",
                 {"value": ascii(text[:CLIENT_CHARACTERS_MAX])},
             )
@@ -85,7 +87,7 @@ def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST, "a subscription names neither a topic nor a pattern"
         )
-    if any(a >= b for a, b in pairwise(topics)):
+    if any(topic >= next_topic for topic, next_topic in pairwise(topics)):
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST,
             "the topics of a subscription must be sorted and distinct",
@@ -118,10 +120,10 @@ def validate_and_sort_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[Offset
 
     Raises INVALID_REQUEST, TOO_MANY_PARTITIONS, OFFSET_OUT_OF_RANGE or METADATA_TOO_LARGE.
     """
-    ordered = tuple(sorted(offsets))
-    check_partitions([offset.partition for offset in ordered])
+    sorted_offsets = tuple(sorted(offsets))
+    check_partitions([offset.partition for offset in sorted_offsets])
     metadata_bytes = 0
-    for partition, offset, leader_term, metadata in ordered:
+    for partition, offset, leader_term, metadata in sorted_offsets:
         if not 0 <= offset <= POSITION_MAX:
             raise GroupError(
                 GroupErrorReason.OFFSET_OUT_OF_RANGE,
@@ -142,7 +144,7 @@ def validate_and_sort_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[Offset
         raise _metadata_too_large_error(
             "of one request", metadata_bytes, METADATA_BYTES_PER_REQUEST_MAX
         )
-    return ordered
+    return sorted_offsets
 
 
 def check_partitions(partitions: list[TopicPartition]) -> None:
@@ -159,13 +161,13 @@ def check_partitions(partitions: list[TopicPartition]) -> None:
         )
     if not partitions:
         raise GroupError(GroupErrorReason.INVALID_REQUEST, "the request names no partition")
-    for before, after in pairwise(partitions):
-        if before == after:
+    for previous_partition, partition in pairwise(partitions):
+        if previous_partition == partition:
             raise GroupError(
                 GroupErrorReason.INVALID_REQUEST,
-                f"{_format_partition(after)} is named twice",
+                f"{_format_partition(partition)} is named twice",
                 {},
-                (after,),
+                (partition,),
             )
 
 
@@ -193,46 +195,53 @@ def check_partitions_exist(partitions: Iterable[TopicPartition], catalog: TopicC
 
 def format_partitions(partitions: Iterable[TopicPartition]) -> str:
     """List the first few partitions for an error message, and say how many more there are."""
-    named = [_format_partition(partition) for partition in partitions]
-    more = (
-        f" and {len(named) - LISTED_PARTITIONS_MAX} more"
-        if len(named) > LISTED_PARTITIONS_MAX
+    partition_names = [_format_partition(partition) for partition in partitions]
+    overflow_suffix = (
+        f" and {len(partition_names) - LISTED_PARTITIONS_MAX} more"
+        if len(partition_names) > LISTED_PARTITIONS_MAX
         else ""
     )
-    return ", ".join(named[:LISTED_PARTITIONS_MAX]) + more
+    return ", ".join(partition_names[:LISTED_PARTITIONS_MAX]) + overflow_suffix
 
 
 def _format_partition(partition: TopicPartition) -> str:
     return f"partition {partition.partition} of topic {partition.topic_id}"
 
 
-def _is_valid_name(text: str, longest: int) -> bool:
-    return len(text) <= longest and bool(_NAME_PATTERN.fullmatch(text)) and text not in {".", ".."}
-
-
-def _invalid_name_error(what: str, text: str, longest: int) -> GroupError:
-    shown = ascii(text[:longest])
-    return GroupError(
-        GroupErrorReason.INVALID_REQUEST,
-        f"{what} {shown} ({len(text)} characters) is not allowed: 1 to {longest} characters of"
-        " [a-zA-Z0-9._-], and not '.' or '..'",
-        {"value": shown, "maximum": str(longest)},
+def _is_valid_name(text: str, max_length: int) -> bool:
+    return (
+        len(text) <= max_length and bool(_NAME_PATTERN.fullmatch(text)) and text not in {".", ".."}
     )
 
 
-def check_range(what: str, value: int, least: int, most: int) -> None:
-    """Raise INVALID_REQUEST unless the value is in [least, most]."""
-    if not least <= value <= most:
+def _invalid_name_error(field_name: str, text: str, max_length: int) -> GroupError:
+    quoted_text = ascii(text[:max_length])
+    return GroupError(
+        GroupErrorReason.INVALID_REQUEST,
+        f"{field_name} {quoted_text} ({len(text)} characters) is not allowed: 1 to {max_length} characters of"
+        " [a-zA-Z0-9._-], and not '.' or '..'",
+        {"value": quoted_text, "maximum": str(max_length)},
+    )
+
+
+def check_range(field_name: str, value: int, minimum: int, maximum: int) -> None:
+    """Raise INVALID_REQUEST unless the value is in [minimum, maximum]."""
+    if not minimum <= value <= maximum:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST,
-            f"{what} {value} is out of range: {least} to {most}",
-            {"field": what, "value": str(value), "minimum": str(least), "maximum": str(most)},
+            f"{field_name} {value} is out of range: {minimum} to {maximum}",
+            {
+                "field": field_name,
+                "value": str(value),
+                "minimum": str(minimum),
+                "maximum": str(maximum),
+            },
         )
 
 
-def _metadata_too_large_error(whose: str, size: int, most: int) -> GroupError:
+def _metadata_too_large_error(scope_phrase: str, size_bytes: int, max_bytes: int) -> GroupError:
     return GroupError(
         GroupErrorReason.METADATA_TOO_LARGE,
-        f"metadata {whose} has {size} bytes: 0 to {most} are allowed",
-        {"value": str(size), "maximum": str(most)},
+        f"metadata {scope_phrase} has {size_bytes} bytes: 0 to {max_bytes} are allowed",
+        {"value": str(size_bytes), "maximum": str(max_bytes)},
     )

@@ -81,19 +81,19 @@ def decide_join(
     name = command.group
     info = command.member
     now_ms = command.now_ms
-    known = check_join(state, command)
+    existing_member = check_join(state, command)
     draft = GroupDecisionDraft.for_new_or_existing_group(
         state, name, now_ms, command.catalog, command.user
     )
     phase = classic_phase(draft.group)
-    cause = _rebalance_cause(draft.group, command, known)
-    if known is None:
-        place = Epoch(draft.group.epoch + (phase is not ClassicPhase.JOINING))
-        draft.emit(MemberJoined(name, info, place, now_ms))
-    elif known.info != info:
-        replaces = known.info.member_id if command.is_new else NO_MEMBER
-        draft.emit(MemberJoined(name, info, known.joined_epoch, now_ms, replaces))
-    if known is None or known.info.subscription != info.subscription:
+    cause = _rebalance_cause(draft.group, command, existing_member)
+    if existing_member is None:
+        joined_epoch = Epoch(draft.group.epoch + (phase is not ClassicPhase.JOINING))
+        draft.emit(MemberJoined(name, info, joined_epoch, now_ms))
+    elif existing_member.info != info:
+        replaced_id = existing_member.info.member_id if command.is_new else NO_MEMBER
+        draft.emit(MemberJoined(name, info, existing_member.joined_epoch, now_ms, replaced_id))
+    if existing_member is None or existing_member.info.subscription != info.subscription:
         resolve_subscriptions(draft, command.catalog)
     if cause is not None:
         draft.bump_epoch(cause, now_ms, info.member_id, command.reason or info.client_id)
@@ -107,14 +107,16 @@ def decide_join(
     )
 
 
-def _rebalance_cause(group: Group, command: ClassicJoin, known: Member | None) -> Cause | None:
+def _rebalance_cause(
+    group: Group, command: ClassicJoin, existing_member: Member | None
+) -> Cause | None:
     """Return the cause of the rebalance that this join starts, or None if it starts none."""
     phase = classic_phase(group)
     if phase is ClassicPhase.JOINING:
         return None
-    if known is None:
+    if existing_member is None:
         return Cause.MEMBER_JOINED
-    if (known.info.subscription, known.protocols) != (
+    if (existing_member.info.subscription, existing_member.protocols) != (
         command.member.subscription,
         command.protocols,
     ):
@@ -122,10 +124,12 @@ def _rebalance_cause(group: Group, command: ClassicJoin, known: Member | None) -
     if command.is_new:
         # While SYNCING, the leader's assignment still uses the predecessor's member id.
         return Cause.MEMBER_RETURNED if phase is ClassicPhase.SYNCING else None
-    if known.metadata != command.metadata:
+    if existing_member.metadata != command.metadata:
         return Cause.SUBSCRIPTION_CHANGED
-    leads = phase is ClassicPhase.STABLE and group.leader == known.info.member_id
-    return Cause.TOPICS_CHANGED if leads else None
+    is_stable_leader = (
+        phase is ClassicPhase.STABLE and group.leader == existing_member.info.member_id
+    )
+    return Cause.TOPICS_CHANGED if is_stable_leader else None
 
 
 def _begin_generation_if_ready(draft: GroupDecisionDraft) -> None:
@@ -139,8 +143,11 @@ def _begin_generation_if_ready(draft: GroupDecisionDraft) -> None:
     if any(member.awaited for member in group.members.values()):
         return
     members = group.members_in_join_order()
-    common = common_protocols(members)
-    votes = Counter(next(p for p in member.protocols if p in common) for member in members)
+    shared_protocols = common_protocols(members)
+    votes = Counter(
+        next(protocol for protocol in member.protocols if protocol in shared_protocols)
+        for member in members
+    )
     ((protocol, _),) = votes.most_common(1)
     draft.emit(GenerationBegan(group.name, protocol, members[0].info.member_id))
 
@@ -154,19 +161,23 @@ def decide_sync(
     and the errors of `check_heartbeat` and `check_classic_metadata_size`.
     """
     group = check_heartbeat(state, command.caller)
-    for claimed, known in (
+    for claimed_protocol, group_protocol in (
         (command.protocol_type, group.protocol_type),
         (command.protocol, group.assignor),
     ):
-        if claimed and claimed != known:
+        if claimed_protocol and claimed_protocol != group_protocol:
             raise GroupError(
                 GroupErrorReason.INCONSISTENT_GROUP_PROTOCOL,
-                f"group {group.name} has the protocol {known!a}, not {claimed[:249]!a}",
+                f"group {group.name} has the protocol {group_protocol!a}, not {claimed_protocol[:249]!a}",
             )
     draft = GroupDecisionDraft(group)
     if group.members[command.caller.member_id].awaited:
-        sent = {a.member_id: a for a in command.assignments if a.member_id in group.members}
-        draft.emit(AssignmentsSent(group.name, tuple(sent.values())))
+        assignments_by_member = {
+            assignment.member_id: assignment
+            for assignment in command.assignments
+            if assignment.member_id in group.members
+        }
+        draft.emit(AssignmentsSent(group.name, tuple(assignments_by_member.values())))
         check_classic_metadata_size(state, draft.group)
     return draft.records, MemberNotifications(group.name, group.epoch)
 

@@ -35,22 +35,22 @@ def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
     group = state.groups.get(command.group)
     _check_join_request(command)
     if command.is_new:
-        known = (
+        existing_member = (
             group.members.get(group.instances.get(info.instance_id, NO_MEMBER)) if group else None
         )
     else:
-        known = require_classic_member(
+        existing_member = require_classic_member(
             state, ClassicCaller(command.group, info.member_id, info.instance_id)
         )
-        if known.info.instance_id != info.instance_id:
+        if existing_member.info.instance_id != info.instance_id:
             raise GroupError(
                 GroupErrorReason.INVALID_REQUEST, f"{info.member_id} must keep its instance id"
             )
     if group is not None and group.members:
-        _check_protocols(group, command, known)
-        if known is None:
+        _check_protocols(group, command, existing_member)
+        if existing_member is None:
             check_room_for_member(group)
-    return known
+    return existing_member
 
 
 def _check_join_request(command: ClassicJoin) -> None:
@@ -68,40 +68,47 @@ def _check_join_request(command: ClassicJoin) -> None:
             )
 
 
-def _check_protocols(group: Group, command: ClassicJoin, known: Member | None) -> None:
+def _check_protocols(group: Group, command: ClassicJoin, existing_member: Member | None) -> None:
     if command.protocol_type != group.protocol_type:
         kind = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
         raise _inconsistent_protocol_error(
             f"group {group.name} has {kind} members, which a classic {command.protocol_type!r}"
             " member cannot join: stop them first, or use another group"
         )
-    others = [member for member in group.members.values() if member is not known]
-    if others and set(common := common_protocols(others)).isdisjoint(command.protocols):
+    other_members = [member for member in group.members.values() if member is not existing_member]
+    if other_members and set(shared_protocols := common_protocols(other_members)).isdisjoint(
+        command.protocols
+    ):
         raise _inconsistent_protocol_error(
-            f"the member offers {[*command.protocols]}, and must offer one of {common} as all"
+            f"the member offers {[*command.protocols]}, and must offer one of {shared_protocols} as all"
             f" others of group {group.name} do (partition.assignment.strategy)"
         )
 
 
 def common_protocols(members: Iterable[Member]) -> list[str]:
     """Return the protocols that all the members offer. There must be at least one member."""
-    first, *others = dict.fromkeys(member.protocols for member in members)
-    return [protocol for protocol in first if all(protocol in each for each in others)]
+    first_offer, *other_offers = dict.fromkeys(member.protocols for member in members)
+    return [
+        protocol for protocol in first_offer if all(protocol in offer for offer in other_offers)
+    ]
 
 
 def check_classic_metadata_size(state: CoordinatorState, group: Group) -> None:
     """Raise GROUP_FULL if the metadata and assignments in the updated `group` are too large."""
-    before = state.groups.get(group.name)
-    size = group.classic_bytes
-    held = state.usage_of(group.creator).classic_bytes
-    free = available_to_user(CLASSIC_BYTES_MAX, state.classic_bytes, held)
-    most = min(CLASSIC_BYTES_PER_GROUP_MAX, (before.classic_bytes if before else 0) + free)
-    if size > most:
+    previous_group = state.groups.get(group.name)
+    size_bytes = group.classic_bytes
+    creator_bytes = state.usage_of(group.creator).classic_bytes
+    available_bytes = available_to_user(CLASSIC_BYTES_MAX, state.classic_bytes, creator_bytes)
+    max_bytes = min(
+        CLASSIC_BYTES_PER_GROUP_MAX,
+        (previous_group.classic_bytes if previous_group else 0) + available_bytes,
+    )
+    if size_bytes > max_bytes:
         raise GroupError(
             GroupErrorReason.GROUP_FULL,
-            f"group {group.name} would have {size} bytes of metadata and assignments, and its"
-            f" coordinator has room for {most}: use fewer members, topics or assignors",
-            {"value": str(size), "maximum": str(most)},
+            f"group {group.name} would have {size_bytes} bytes of metadata and assignments, and its"
+            f" coordinator has room for {max_bytes}: use fewer members, topics or assignors",
+            {"value": str(size_bytes), "maximum": str(max_bytes)},
         )
 
 

@@ -79,18 +79,20 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
         groups = [_with_derived_fields(group_from_proto(group)) for group in message.groups]
     except ValueError as error:
         raise UnreadableGroupState(f"a snapshot of groups is not understood: {error}") from error
-    holdings: dict[str, UsageOfGroupCreator] = {}
+    usage_by_creator: dict[str, UsageOfGroupCreator] = {}
     for group in groups:
-        count, commits, size = holdings.get(group.creator, UsageOfGroupCreator())
-        holdings[group.creator] = UsageOfGroupCreator(
-            count + 1, commits + group.commit_count, size + group.classic_bytes
+        group_count, commit_count, classic_bytes = usage_by_creator.get(
+            group.creator, UsageOfGroupCreator()
+        )
+        usage_by_creator[group.creator] = UsageOfGroupCreator(
+            group_count + 1, commit_count + group.commit_count, classic_bytes + group.classic_bytes
         )
     return CoordinatorState(
         GroupsByName.of(groups),
         Epoch(message.epoch_floor),
-        sum(each.commit_count for each in holdings.values()),
-        sum(each.classic_bytes for each in holdings.values()),
-        holdings,
+        sum(usage.commit_count for usage in usage_by_creator.values()),
+        sum(usage.classic_bytes for usage in usage_by_creator.values()),
+        usage_by_creator,
     )
 
 
@@ -99,8 +101,20 @@ def _with_derived_fields(group: Group) -> Group:
     members = group.members
     return replace(
         group,
-        instances={m.info.instance_id: key for key, m in members.items() if m.info.instance_id},
-        wanted_by={p: key for key, member in members.items() for p in member.target},
-        owners={p: key for key, m in members.items() for p in (*m.owned, *m.revoking)},
+        instances={
+            member.info.instance_id: member_id
+            for member_id, member in members.items()
+            if member.info.instance_id
+        },
+        wanted_by={
+            partition: member_id
+            for member_id, member in members.items()
+            for partition in member.target
+        },
+        owners={
+            partition: member_id
+            for member_id, member in members.items()
+            for partition in (*member.owned, *member.revoking)
+        },
         commit_count=sum(len(commits) for commits in group.commits.values()),
     )

@@ -33,14 +33,14 @@ def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[Topic
 
 
 def partition_grants_to_proto(
-    granted: Mapping[TopicPartition, Epoch],
+    epochs_by_partition: Mapping[TopicPartition, Epoch],
 ) -> Iterator[pb.GrantedPartitions]:
     """Encode a member's partitions, each with the epoch at which the member got it.
 
     There is one protobuf message per topic and epoch.
     """
     columns: dict[tuple[TopicId, Epoch], list[PartitionNumber]] = {}
-    for partition, epoch in sorted(granted.items()):
+    for partition, epoch in sorted(epochs_by_partition.items()):
         columns.setdefault((partition.topic_id, epoch), []).append(partition.partition)
     for (topic_id, epoch), numbers in sorted(columns.items()):
         yield pb.GrantedPartitions(topic_id=topic_id, epoch=epoch, partitions=numbers)
@@ -60,11 +60,11 @@ def partition_grants_from_proto(
 def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPositions]:
     """Encode the offsets of one commit as protobuf messages. They must be sorted by partition."""
     for topic_id, run in groupby(offsets, key=lambda offset: offset[0][0]):
-        partitions, committed, terms, metadata = zip(*run, strict=True)
+        partitions, offset_values, terms, metadata = zip(*run, strict=True)
         yield pb.TopicPositions(
             topic_id=topic_id,
             partitions=[number for _, number in partitions],
-            offsets=committed,
+            offsets=offset_values,
             leader_terms=terms if any(terms) else (),
             metadata=metadata if any(metadata) else (),
         )

@@ -85,12 +85,12 @@ class GroupDecisionDraft:
         group = state.groups.get(name)
         if group is not None:
             return cls(group)
-        held = state.usage_of(user).groups
-        if not available_to_user(GROUPS_MAX, len(state.groups), held):
+        user_group_count = state.usage_of(user).groups
+        if not available_to_user(GROUPS_MAX, len(state.groups), user_group_count):
             raise GroupError(
                 GroupErrorReason.TOO_MANY_GROUPS,
                 f"group {name} cannot be created: this coordinator has {len(state.groups)} of"
-                f" at most {GROUPS_MAX}{describe_user_share(user, held)}",
+                f" at most {GROUPS_MAX}{describe_user_share(user, user_group_count)}",
                 {"groups": str(len(state.groups)), "maximum": str(GROUPS_MAX)},
             )
         record = GroupCreated(name, state.epoch_floor, now_ms, catalog.next_serial, user)
@@ -117,7 +117,7 @@ class GroupDecisionDraft:
                 self._freed_partitions += record.partitions
             case TargetAssigned():
                 self._members_to_reconcile.update(
-                    dict.fromkeys(c.member_id for c in record.changes)
+                    dict.fromkeys(change.member_id for change in record.changes)
                 )
             case MembersReconciled():
                 for change in record.changes:
@@ -181,9 +181,9 @@ class GroupDecisionDraft:
         """
         group = self.group
         for partition in self._freed_partitions:
-            wanting = group.wanted_by.get(partition)
-            if wanting is not None:
-                self._members_to_reconcile[wanting] = None
+            target_member_id = group.wanted_by.get(partition)
+            if target_member_id is not None:
+                self._members_to_reconcile[target_member_id] = None
         self._members_to_reconcile.update(self._fenced_members)
         changes = [
             change
@@ -197,29 +197,33 @@ class GroupDecisionDraft:
     def _next_member_change(self, group: Group, member: Member) -> MemberReconciled | None:
         """Return the partitions to revoke from or grant to the member now, or None for no change."""
         member_id = member.info.member_id
-        surplus = [p for p in member.owned if group.wanted_by.get(p) != member_id]
+        surplus = [
+            partition for partition in member.owned if group.wanted_by.get(partition) != member_id
+        ]
         if surplus:
             return MemberReconciled(member_id, member.epoch, revoking=tuple(sorted(surplus)))
         if member.revoking:
             return None
-        free = tuple(p for p in member.target if p not in group.owners)
-        if free or member.epoch == NO_EPOCH or member_id in self._fenced_members:
-            return MemberReconciled(member_id, group.target_epoch, granted=free)
+        grantable_partitions = tuple(
+            partition for partition in member.target if partition not in group.owners
+        )
+        if grantable_partitions or member.epoch == NO_EPOCH or member_id in self._fenced_members:
+            return MemberReconciled(member_id, group.target_epoch, granted=grantable_partitions)
         return None
 
-    def notifications(self, but: MemberId = NO_MEMBER) -> MemberNotifications:
+    def notifications(self, excluded_member: MemberId = NO_MEMBER) -> MemberNotifications:
         """Return the changed assignments to push to members, and the members that were removed.
 
-        The member `but` is left out, because it gets its assignment in the command's response.
+        `excluded_member` is left out, because it gets its assignment in the command's response.
         """
-        notified = {**self._reassigned_members, **self._fenced_members}
+        members_to_notify = {**self._reassigned_members, **self._fenced_members}
         return MemberNotifications(
             self.group.name,
             self.group.epoch,
             tuple(
                 assignment_of(self.group, member_id)
-                for member_id in sorted(notified)
-                if member_id != but and member_id in self.group.members
+                for member_id in sorted(members_to_notify)
+                if member_id != excluded_member and member_id in self.group.members
             ),
             tuple(sorted(self.removed_members)),
         )
@@ -227,20 +231,24 @@ class GroupDecisionDraft:
 
 def resolve_subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
     """Return each member with the ids of the existing topics that it subscribes to."""
-    by_name = {view.name: topic_id for topic_id, view in group.topics.items()}
-    found: dict[Subscription, tuple[TopicId, ...]] = {}
-    result = []
+    topic_ids_by_name = {view.name: topic_id for topic_id, view in group.topics.items()}
+    topics_by_subscription: dict[Subscription, tuple[TopicId, ...]] = {}
+    subscribers = []
     for member in members:
         subscription = member.info.subscription
-        topics = found.get(subscription)
+        topics = topics_by_subscription.get(subscription)
         if topics is None:
-            ids = dict.fromkeys(by_name[name] for name in subscription.topics if name in by_name)
+            topic_ids = dict.fromkeys(
+                topic_ids_by_name[name] for name in subscription.topics if name in topic_ids_by_name
+            )
             if subscription.pattern:
                 matches = group.patterns.get(subscription.pattern, ())
-                ids.update(dict.fromkeys(t for t in matches if t in group.topics))
-            topics = found[subscription] = tuple(sorted(ids))
-        result.append(Subscriber(member.info.member_id, topics))
-    return result
+                topic_ids.update(
+                    dict.fromkeys(topic_id for topic_id in matches if topic_id in group.topics)
+                )
+            topics = topics_by_subscription[subscription] = tuple(sorted(topic_ids))
+        subscribers.append(Subscriber(member.info.member_id, topics))
+    return subscribers
 
 
 def assignment_of(group: Group, member_id: MemberId) -> MemberAssignment:
@@ -269,11 +277,11 @@ def require_group(state: CoordinatorState, name: GroupName) -> Group:
     """Return the named group. Raises UNKNOWN_GROUP."""
     group = state.groups.get(name)
     if group is None:
-        shown = ascii(name[:NAME_CHARACTERS_MAX])
+        quoted_name = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(
             GroupErrorReason.UNKNOWN_GROUP,
-            f"group {shown} is unknown: it has neither members nor committed offsets",
-            {"group": shown},
+            f"group {quoted_name} is unknown: it has neither members nor committed offsets",
+            {"group": quoted_name},
         )
     return group
 
@@ -289,24 +297,24 @@ def require_member(
     group = state.groups.get(name)
     member = group.members.get(member_id) if group is not None else None
     if member is None or bool(member.protocols) != classic:
-        who = ascii(member_id[:MEMBER_ID_CHARACTERS_MAX])
-        where = ascii(name[:NAME_CHARACTERS_MAX])
+        quoted_member_id = ascii(member_id[:MEMBER_ID_CHARACTERS_MAX])
+        quoted_group_name = ascii(name[:NAME_CHARACTERS_MAX])
         raise GroupError(
             GroupErrorReason.UNKNOWN_MEMBER,
-            f"{who} is not a member of group {where}: it left, expired or was replaced, and must"
+            f"{quoted_member_id} is not a member of group {quoted_group_name}: it left, expired or was replaced, and must"
             " join again",
-            {"group": where, "member_id": who},
+            {"group": quoted_group_name, "member_id": quoted_member_id},
         )
     return member
 
 
 def check_member_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
     """Raise STALE_MEMBER_EPOCH if the member claims a higher epoch than it was ever given."""
-    newest = max(member.epoch, (member.poller or member).epoch)
-    if epoch > newest:
+    highest_epoch = max(member.epoch, (member.poller or member).epoch)
+    if epoch > highest_epoch:
         raise GroupError(
             GroupErrorReason.STALE_MEMBER_EPOCH,
             f"epoch {epoch} of member {member.info.member_id} of group {name} is out of range:"
-            f" its epoch is {newest}",
-            {"epoch": str(epoch), "maximum": str(newest)},
+            f" its epoch is {highest_epoch}",
+            {"epoch": str(epoch), "maximum": str(highest_epoch)},
         )

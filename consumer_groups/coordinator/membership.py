@@ -72,42 +72,50 @@ def decide_join(state: CoordinatorState, command: Join) -> tuple[list[Record], J
     member_id = command.member.member_id
     if command.member_epoch != NO_EPOCH:
         require_member(state, command.group, member_id)
-    known = group.members.get(member_id) if group is not None else None
-    if known is not None:
-        check_member_epoch(command.group, known, command.member_epoch)
-        return _decide_rejoin(state, command, known)
+    existing_member = group.members.get(member_id) if group is not None else None
+    if existing_member is not None:
+        check_member_epoch(command.group, existing_member, command.member_epoch)
+        return _decide_rejoin(state, command, existing_member)
     draft = GroupDecisionDraft.for_new_or_existing_group(
         state, command.group, command.now_ms, command.catalog, command.user
     )
-    replaced = _find_replaced_static_member(draft, command)
-    _add_member(draft, command, replaced)
+    replaced_member = _find_replaced_static_member(draft, command)
+    _add_member(draft, command, replaced_member)
     assignment = assignment_of(draft.group, member_id)
-    replaced_id = replaced.info.member_id if replaced is not None else NO_MEMBER
+    replaced_id = replaced_member.info.member_id if replaced_member is not None else NO_MEMBER
     return draft.records, JoinResult(assignment, draft.notifications(member_id), False, replaced_id)
 
 
 def _decide_rejoin(
-    state: CoordinatorState, command: Join, known: Member
+    state: CoordinatorState, command: Join, existing_member: Member
 ) -> tuple[list[Record], JoinResult]:
     """Handle a Join by an existing member. There are records only if the member's details changed."""
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     info = command.member
-    before = known.info
+    previous_info = existing_member.info
     member_id = info.member_id
-    if info.instance_id != before.instance_id:
+    if info.instance_id != previous_info.instance_id:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST,
-            f"member {member_id} joined with instance id {before.instance_id!a}, and cannot"
+            f"member {member_id} joined with instance id {previous_info.instance_id!a}, and cannot"
             f" change it to {info.instance_id!a}",
             {"value": ascii(info.instance_id)},
         )
-    if info != before:
+    if info != previous_info:
         if not command.is_polling:
-            check_topics_exist(info.subscription, before.subscription, command.catalog)
-        draft.emit(MemberJoined(command.group, info, known.joined_epoch, known.joined_at_ms))
+            check_topics_exist(info.subscription, previous_info.subscription, command.catalog)
+        draft.emit(
+            MemberJoined(
+                command.group, info, existing_member.joined_epoch, existing_member.joined_at_ms
+            )
+        )
         topics_changed = resolve_subscriptions(draft, command.catalog)
-        voted_otherwise = info.assignor != before.assignor
-        if topics_changed or voted_otherwise or info.subscription != before.subscription:
+        has_assignor_changed = info.assignor != previous_info.assignor
+        if (
+            topics_changed
+            or has_assignor_changed
+            or info.subscription != previous_info.subscription
+        ):
             draft.bump_epoch(Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, info.client_id)
             draft.compute_target_assignment()
             draft.reconcile()
@@ -138,20 +146,24 @@ def _find_replaced_static_member(draft: GroupDecisionDraft, command: Join) -> Me
     return None
 
 
-def _add_member(draft: GroupDecisionDraft, command: Join, replaced: Member | None) -> None:
+def _add_member(draft: GroupDecisionDraft, command: Join, replaced_member: Member | None) -> None:
     info = command.member
     group = draft.group
     if not command.is_polling:
         check_topics_exist(info.subscription, Subscription(), command.catalog)
     epoch = Epoch(group.epoch + 1)
-    if replaced is None:
+    if replaced_member is None:
         draft.emit(MemberJoined(group.name, info, epoch, command.now_ms))
         cause = Cause.MEMBER_JOINED
         detail = info.client_id
     else:
         draft.emit(
             MemberJoined(
-                group.name, info, replaced.joined_epoch, command.now_ms, replaced.info.member_id
+                group.name,
+                info,
+                replaced_member.joined_epoch,
+                command.now_ms,
+                replaced_member.info.member_id,
             )
         )
         cause = Cause.MEMBER_RETURNED
@@ -159,10 +171,10 @@ def _add_member(draft: GroupDecisionDraft, command: Join, replaced: Member | Non
     topics_changed = resolve_subscriptions(draft, command.catalog)
     draft.bump_epoch(cause, command.now_ms, info.member_id, detail)
     if (
-        replaced is not None
+        replaced_member is not None
         and not topics_changed
-        and replaced.info.subscription == info.subscription
-        and replaced.info.assignor == info.assignor
+        and replaced_member.info.subscription == info.subscription
+        and replaced_member.info.assignor == info.assignor
     ):
         draft.keep_target_assignment()
     else:
@@ -185,11 +197,13 @@ def decide_acknowledgement(
     check_member_epoch(command.group, member, command.member_epoch)
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     if command.member_epoch == member.epoch:
-        released = tuple(p for p in sorted(set(command.revoked)) if p in member.revoking)
-        if released:
-            done = len(released) == len(member.revoking)
-            epoch = draft.group.target_epoch if done else member.epoch
-            change = MemberReconciled(command.member_id, epoch, released=released)
+        released_partitions = tuple(
+            partition for partition in sorted(set(command.revoked)) if partition in member.revoking
+        )
+        if released_partitions:
+            has_released_all = len(released_partitions) == len(member.revoking)
+            epoch = draft.group.target_epoch if has_released_all else member.epoch
+            change = MemberReconciled(command.member_id, epoch, released=released_partitions)
             draft.emit(MembersReconciled(command.group, (change,)))
             draft.mark_for_reconcile(command.member_id)
             draft.reconcile()
@@ -216,11 +230,13 @@ def decide_member_expiry(
     if group is None or member is None:
         return [], MemberExpiryResult(False, MemberNotifications(command.group, NO_EPOCH))
     if command.cause is ExpiryCause.REBALANCE:
-        due = bool(member.revoking or member.awaited) and command.member_epoch == member.epoch
+        should_expire = (
+            bool(member.revoking or member.awaited) and command.member_epoch == member.epoch
+        )
     else:
-        due = command.member_epoch >= member.joined_epoch or bool(group.protocol_type)
+        should_expire = command.member_epoch >= member.joined_epoch or bool(group.protocol_type)
     draft = GroupDecisionDraft(group)
-    if not due:
+    if not should_expire:
         return [], MemberExpiryResult(False, draft.notifications(), member.epoch)
     _remove_member(draft, member, _REBALANCE_CAUSE_BY_EXPIRY[command.cause], command.now_ms)
     return draft.records, MemberExpiryResult(True, draft.notifications())
@@ -234,14 +250,14 @@ def decide_topics_changed(
     Raises UNKNOWN_GROUP, STALE_CATALOG or TOO_MANY_*.
     """
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
-    before = draft.group.topics
+    old_topics = draft.group.topics
     if apply_catalog(draft, command.catalog) and not draft.group.protocol_type:
-        after = draft.group.topics
+        new_topics = draft.group.topics
         names = [
             view.name
-            for views, others in ((after, before), (before, after))
+            for views, other_views in ((new_topics, old_topics), (old_topics, new_topics))
             for topic_id, view in views.items()
-            if others.get(topic_id) != view
+            if other_views.get(topic_id) != view
         ]
         detail = ", ".join(dict.fromkeys(sorted(names)))
         draft.bump_epoch(Cause.TOPICS_CHANGED, command.now_ms, detail=detail)

@@ -69,35 +69,41 @@ def decide_commit(
     member = require_member(state, command.group, command.member_id)
     group = state.groups[command.group]
     check_member_epoch(command.group, member, command.member_epoch)
-    fenced = tuple(p for p, *_ in offsets if not _may_commit(member, p, command.member_epoch))
-    if fenced:
-        raise _fenced_commit_error(group, command, fenced)
+    fenced_partitions = tuple(
+        partition
+        for partition, *_ in offsets
+        if not _may_commit(member, partition, command.member_epoch)
+    )
+    if fenced_partitions:
+        raise _fenced_commit_error(group, command, fenced_partitions)
     check_committed_offset_limit(state, group, offsets)
     record = OffsetsCommitted(command.group, command.now_ms, offsets)
     return [record], OffsetsStored(command.group, len(offsets))
 
 
 def _may_commit(member: Member, partition: TopicPartition, epoch: Epoch) -> bool:
-    granted = member.owned.get(partition)
-    if granted is None:
-        granted = member.revoking.get(partition)
-    if member.poller is not None and granted is not None:
+    grant_epoch = member.owned.get(partition)
+    if grant_epoch is None:
+        grant_epoch = member.revoking.get(partition)
+    if member.poller is not None and grant_epoch is not None:
         # After a reset, the member reads under its old grant until the partition is offered again.
-        return granted <= member.poller.since.get(partition, NO_EPOCH) <= epoch
-    return granted is not None and granted <= epoch
+        return grant_epoch <= member.poller.since.get(partition, NO_EPOCH) <= epoch
+    return grant_epoch is not None and grant_epoch <= epoch
 
 
 def _fenced_commit_error(
     group: Group, command: CommitOffsets, partitions: tuple[TopicPartition, ...]
 ) -> GroupError:
-    unknown = tuple(p for p in partitions if p.topic_id not in group.topics)
-    if unknown:
+    unknown_partitions = tuple(
+        partition for partition in partitions if partition.topic_id not in group.topics
+    )
+    if unknown_partitions:
         return GroupError(
             GroupErrorReason.UNKNOWN_TOPIC,
-            f"group {group.name} does not read {format_partitions(unknown)}: the topic was deleted, or"
+            f"group {group.name} does not read {format_partitions(unknown_partitions)}: the topic was deleted, or"
             " nobody subscribes to it",
             {"member_id": command.member_id, "epoch": str(command.member_epoch)},
-            unknown,
+            unknown_partitions,
         )
     return GroupError(
         GroupErrorReason.STALE_MEMBER_EPOCH,
@@ -122,7 +128,7 @@ def decide_classic_commit(
     if classic_phase(group) is ClassicPhase.SYNCING:
         raise rebalancing_error(group)
     check_catalog_not_stale(group, command.catalog)
-    check_partitions_exist([p for p, *_ in offsets], command.catalog)
+    check_partitions_exist([partition for partition, *_ in offsets], command.catalog)
     check_committed_offset_limit(state, group, offsets)
     record = OffsetsCommitted(group.name, command.now_ms, offsets, command.catalog.version)
     return [record], OffsetsStored(group.name, len(offsets))
@@ -138,33 +144,35 @@ def decide_batched_commits(
     limit. All offsets of a group get the time of its last commit.
     """
     is_near_limit = (
-        state.commit_count + sum([len(each.offsets) for each in command.commits])
+        state.commit_count + sum([len(commit.offsets) for commit in command.commits])
         > COMMITTED_OFFSETS_MAX
     )
-    accepted: dict[GroupName, list[OffsetsCommitted]] = {}
+    records_by_group: dict[GroupName, list[OffsetsCommitted]] = {}
     refusals: list[GroupError | None] = []
     offset_count = 0
-    for each in command.commits:
+    for commit in command.commits:
         try:
-            if isinstance(each, CommitOffsets):
-                records, stored = decide_commit(state, each)
+            if isinstance(commit, CommitOffsets):
+                records, commit_result = decide_commit(state, commit)
             else:
-                is_current = each.catalog is command.catalog
-                current = each if is_current else replace(each, catalog=command.catalog)
-                records, stored = decide_classic_commit(state, current)
+                is_current = commit.catalog is command.catalog
+                refreshed_commit = (
+                    commit if is_current else replace(commit, catalog=command.catalog)
+                )
+                records, commit_result = decide_classic_commit(state, refreshed_commit)
         except GroupError as refusal:
             refusals.append(refusal)
             continue
         refusals.append(None)
-        accepted.setdefault(stored.group, []).extend(records)
-        offset_count += stored.count
+        records_by_group.setdefault(commit_result.group, []).extend(records)
+        offset_count += commit_result.count
         if is_near_limit:
             state = replay_all(state, records)
-    merged = [_merge_commit_records(records) for records in accepted.values()]
-    return merged, BatchedCommitsResult(
+    merged_records = [_merge_commit_records(records) for records in records_by_group.values()]
+    return merged_records, BatchedCommitsResult(
         tuple(refusals),
-        refusals.count(None) - len(merged),
-        offset_count - sum(len(record.offsets) for record in merged),
+        refusals.count(None) - len(merged_records),
+        offset_count - sum(len(record.offsets) for record in merged_records),
     )
 
 
@@ -172,8 +180,8 @@ def _merge_commit_records(records: list[OffsetsCommitted]) -> OffsetsCommitted:
     """Merge several OffsetsCommitted records of one group, keeping each partition's last offset."""
     if len(records) == 1:
         return records[0]
-    newest = {offset.partition: offset for record in records for offset in record.offsets}
-    return replace(records[-1], offsets=tuple(sorted(newest.values())))
+    latest_offsets = {offset.partition: offset for record in records for offset in record.offsets}
+    return replace(records[-1], offsets=tuple(sorted(latest_offsets.values())))
 
 
 def decide_non_member_commit(
@@ -191,7 +199,7 @@ def decide_non_member_commit(
     )
     _check_no_members(draft.group)
     check_catalog_not_stale(draft.group, command.catalog)
-    check_partitions_exist([p for p, *_ in offsets], command.catalog)
+    check_partitions_exist([partition for partition, *_ in offsets], command.catalog)
     check_committed_offset_limit(state, draft.group, offsets)
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, command.catalog.version))
     return draft.records, OffsetsStored(command.group, len(offsets))
@@ -211,7 +219,7 @@ def decide_offset_reset(
     `decide_commit` for invalid offsets.
     """
     offsets = validate_and_sort_offsets(command.offsets)
-    partitions = [p for p, *_ in offsets]
+    partitions = [partition for partition, *_ in offsets]
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     if draft.group.protocol_type:
         _check_no_members(draft.group)
@@ -220,12 +228,14 @@ def decide_offset_reset(
     check_partitions_exist(partitions, command.catalog)
     check_committed_offset_limit(state, draft.group, offsets)
     topics_changed = bool(draft.group.members) and apply_catalog(draft, command.catalog)
-    fenced = tuple(p for p in partitions if p in draft.group.owners)
-    if fenced:
-        draft.emit(PartitionsFenced(command.group, fenced))
+    fenced_partitions = tuple(
+        partition for partition in partitions if partition in draft.group.owners
+    )
+    if fenced_partitions:
+        draft.emit(PartitionsFenced(command.group, fenced_partitions))
     version = 0 if draft.group.members else command.catalog.version
     draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, version))
-    if fenced or topics_changed:
+    if fenced_partitions or topics_changed:
         detail = f"{len(partitions)} partitions"
         draft.bump_epoch(Cause.OFFSETS_RESET, command.now_ms, detail=detail)
         if topics_changed:
@@ -248,22 +258,30 @@ def decide_delete_offsets(
     check_partitions(partitions)
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     group = draft.group
-    if group.protocol_type and not all(m.info.subscription.topics for m in group.members.values()):
+    if group.protocol_type and not all(
+        member.info.subscription.topics for member in group.members.values()
+    ):
         _check_no_members(group)
     _check_no_transactional_offsets(group, partitions)
-    in_use = tuple(p for p in partitions if p.topic_id in group.topics or p in group.owners)
-    if in_use:
+    partitions_in_use = tuple(
+        partition
+        for partition in partitions
+        if partition.topic_id in group.topics or partition in group.owners
+    )
+    if partitions_in_use:
         raise GroupError(
             GroupErrorReason.GROUP_SUBSCRIBED,
-            f"members of group {group.name} subscribe to {format_partitions(in_use)}: reset the offsets,"
+            f"members of group {group.name} subscribe to {format_partitions(partitions_in_use)}: reset the offsets,"
             " or stop the members",
             {"members": str(len(group.members))},
-            in_use,
+            partitions_in_use,
         )
-    there = tuple(p for p in partitions if group.commit_of(p) is not None)
-    if there:
-        draft.emit(OffsetsForgotten(group.name, there, Forgotten.DELETED))
-    return draft.records, OffsetsRemoved(group.name, len(there))
+    committed_partitions = tuple(
+        partition for partition in partitions if group.commit_of(partition) is not None
+    )
+    if committed_partitions:
+        draft.emit(OffsetsForgotten(group.name, committed_partitions, Forgotten.DELETED))
+    return draft.records, OffsetsRemoved(group.name, len(committed_partitions))
 
 
 def decide_expire_offsets(
@@ -272,21 +290,23 @@ def decide_expire_offsets(
     """Delete an empty group's expired offsets, and the group if none is left. Raises UNKNOWN_GROUP."""
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
     group = draft.group
-    due_ms = command.now_ms - command.retention_ms
-    if group.members or group.staged or group.empty_since_ms > due_ms:
+    cutoff_ms = command.now_ms - command.retention_ms
+    if group.members or group.staged or group.empty_since_ms > cutoff_ms:
         return [], OffsetsRemoved(group.name, 0)
-    expired = tuple(
+    expired_partitions = tuple(
         TopicPartition(topic_id, PartitionNumber(number))
         for topic_id in sorted(group.commits)
         for number, commit in sorted(group.commits[topic_id].items())
-        if commit.committed_at_ms <= due_ms
+        if commit.committed_at_ms <= cutoff_ms
     )
-    if len(expired) == group.commit_count:
+    if len(expired_partitions) == group.commit_count:
         draft.emit(GroupDeleted(group.name))
-        return draft.records, OffsetsRemoved(group.name, len(expired), group_deleted=True)
-    if expired:
-        draft.emit(OffsetsForgotten(group.name, expired, Forgotten.EXPIRED))
-    return draft.records, OffsetsRemoved(group.name, len(expired))
+        return draft.records, OffsetsRemoved(
+            group.name, len(expired_partitions), group_deleted=True
+        )
+    if expired_partitions:
+        draft.emit(OffsetsForgotten(group.name, expired_partitions, Forgotten.EXPIRED))
+    return draft.records, OffsetsRemoved(group.name, len(expired_partitions))
 
 
 def decide_delete_group(
@@ -296,8 +316,8 @@ def decide_delete_group(
     group = require_group(state, command.group)
     _check_no_members(group)
     _check_no_transactional_offsets(group, group.partitions_in_open_transactions())
-    removed = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)
-    return [GroupDeleted(group.name)], removed
+    response = OffsetsRemoved(group.name, group.commit_count, group_deleted=True)
+    return [GroupDeleted(group.name)], response
 
 
 def _check_no_members(group: Group) -> None:
@@ -314,12 +334,14 @@ def _check_no_transactional_offsets(group: Group, partitions: Iterable[TopicPart
 
     Its commit could undo the reset or deletion that an operator is asking for.
     """
-    if staged := tuple(sorted(group.partitions_in_open_transactions().intersection(partitions))):
+    if staged_partitions := tuple(
+        sorted(group.partitions_in_open_transactions().intersection(partitions))
+    ):
         raise GroupError(
             GroupErrorReason.GROUP_NOT_EMPTY,
             f"an open transaction has offsets of group {group.name}: stop its producer and wait"
             " until it has ended, or find it with 'streamlog transaction list' and abort it",
-            partitions=staged,
+            partitions=staged_partitions,
         )
 
 
@@ -332,12 +354,16 @@ def check_committed_offset_limit(
     """
     if state.commit_count + len(offsets) <= COMMITTED_OFFSETS_MAX:
         return
-    more = sum(group.commit_of(p) is None for p, *_ in offsets)
-    held = state.usage_of(group.creator).commit_count
-    if more > (free := available_to_user(COMMITTED_OFFSETS_MAX, state.commit_count, held)):
+    new_offset_count = sum(group.commit_of(partition) is None for partition, *_ in offsets)
+    creator_commit_count = state.usage_of(group.creator).commit_count
+    if new_offset_count > (
+        available_count := available_to_user(
+            COMMITTED_OFFSETS_MAX, state.commit_count, creator_commit_count
+        )
+    ):
         raise GroupError(
             GroupErrorReason.TOO_MANY_COMMITS,
-            f"{more} new offsets are too many: this coordinator has {state.commit_count} of at"
-            f" most {COMMITTED_OFFSETS_MAX}{describe_user_share(group.creator, held)}",
-            {"value": str(more), "maximum": str(free)},
+            f"{new_offset_count} new offsets are too many: this coordinator has {state.commit_count} of at"
+            f" most {COMMITTED_OFFSETS_MAX}{describe_user_share(group.creator, creator_commit_count)}",
+            {"value": str(new_offset_count), "maximum": str(available_count)},
         )

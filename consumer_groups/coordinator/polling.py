@@ -50,7 +50,7 @@ def decide_polling_heartbeat(
     """
     name = command.group
     member_id = command.member.member_id
-    before = _validated_polling_state(state, command)
+    previous_poller = _validated_polling_state(state, command)
     join = Join(
         name,
         command.member,
@@ -63,23 +63,25 @@ def decide_polling_heartbeat(
     records, _ = membership.decide_join(state, join)
     state = replay_all(state, records)
     member = state.groups[name].members[member_id]
-    poller = _apply_reported_partitions(before, command)
-    if released := tuple(p for p in member.revoking if not poller.may_read(p)):
-        acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released)
-        more, _ = membership.decide_acknowledgement(state, acknowledgement)
-        state = replay_all(state, more)
-        records = records + more
+    poller = _apply_reported_partitions(previous_poller, command)
+    if released_partitions := tuple(
+        partition for partition in member.revoking if not poller.may_read(partition)
+    ):
+        acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released_partitions)
+        release_records, _ = membership.decide_acknowledgement(state, acknowledgement)
+        state = replay_all(state, release_records)
+        records = records + release_records
     group = state.groups[name]
     member = group.members[member_id]
     if not poller.away:
         _check_offered_topics_exist(group, member, poller)
         poller = _withdraw_or_offer_partitions(member, poller)
-    if records or poller != before:
+    if records or poller != previous_poller:
         poller = _with_new_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
         records.append(MemberPolled(name, member_id, poller))
-    settled = member.is_stable and not poller.offered and not poller.withdrawn
-    assigned = tuple(sorted((*poller.offered, *poller.taken)))
-    return records, PollResult(poller.epoch, assigned, settled, len(group.members))
+    is_settled = member.is_stable and not poller.offered and not poller.withdrawn
+    assigned_partitions = tuple(sorted((*poller.offered, *poller.taken)))
+    return records, PollResult(poller.epoch, assigned_partitions, is_settled, len(group.members))
 
 
 def _validated_polling_state(state: CoordinatorState, command: PollingHeartbeat) -> Poller:
@@ -117,35 +119,39 @@ def _validated_polling_state(state: CoordinatorState, command: PollingHeartbeat)
 def _apply_reported_partitions(poller: Poller, command: PollingHeartbeat) -> Poller:
     """Return the member's polling state, updated for the partitions that its heartbeat says it owns."""
     epoch = command.member_epoch
-    owned = command.owned
+    reported_partitions = command.owned
     if command.is_leaving_temporarily:
         return poller if poller.away else Poller(poller.subscription, away=True)
     if epoch == NO_EPOCH:
         # This may be a delayed duplicate of an earlier request, so the member may still be reading.
-        sent = (*poller.offered, *poller.taken, *poller.withdrawn)
-        return Poller(command.subscription, withdrawn=dict.fromkeys(sent, _NEXT_EPOCH))
-    offered = dict(poller.offered)
-    taken = dict(poller.taken)
-    since = dict(poller.since)
-    if owned is not None:
-        for partition, changed in poller.offered.items():
-            if changed <= epoch and partition in owned:
-                del offered[partition]
-                taken[partition] = _NEXT_EPOCH
-        for partition, changed in poller.taken.items():
-            if changed <= epoch and partition not in owned:
-                del taken[partition]
-                offered[partition] = _NEXT_EPOCH
-        for partition, changed in poller.withdrawn.items():
-            if changed <= epoch and partition not in owned:
-                since.pop(partition, None)
+        sent_partitions = (*poller.offered, *poller.taken, *poller.withdrawn)
+        return Poller(command.subscription, withdrawn=dict.fromkeys(sent_partitions, _NEXT_EPOCH))
+    offered_partitions = dict(poller.offered)
+    confirmed_partitions = dict(poller.taken)
+    first_sent_epochs = dict(poller.since)
+    if reported_partitions is not None:
+        for partition, change_epoch in poller.offered.items():
+            if change_epoch <= epoch and partition in reported_partitions:
+                del offered_partitions[partition]
+                confirmed_partitions[partition] = _NEXT_EPOCH
+        for partition, change_epoch in poller.taken.items():
+            if change_epoch <= epoch and partition not in reported_partitions:
+                del confirmed_partitions[partition]
+                offered_partitions[partition] = _NEXT_EPOCH
+        for partition, change_epoch in poller.withdrawn.items():
+            if change_epoch <= epoch and partition not in reported_partitions:
+                first_sent_epochs.pop(partition, None)
     return replace(
         poller,
         subscription=command.subscription,
-        since=since,
-        offered=offered,
-        taken=taken,
-        withdrawn={p: changed for p, changed in poller.withdrawn.items() if p in since},
+        since=first_sent_epochs,
+        offered=offered_partitions,
+        taken=confirmed_partitions,
+        withdrawn={
+            partition: change_epoch
+            for partition, change_epoch in poller.withdrawn.items()
+            if partition in first_sent_epochs
+        },
     )
 
 
@@ -172,13 +178,29 @@ def _withdraw_or_offer_partitions(member: Member, poller: Poller) -> Poller:
     Partitions that the member has lost are withdrawn first. New ones are offered only when the member
     has released all of those.
     """
-    owned = member.owned
-    lost = {p: _NEXT_EPOCH for p in poller.taken if p not in owned or owned[p] > poller.since[p]}
-    if lost or poller.withdrawn:
-        taken = {p: changed for p, changed in poller.taken.items() if p not in lost}
-        return replace(poller, taken=taken, withdrawn={**poller.withdrawn, **lost})
-    new = {p: _NEXT_EPOCH for p in owned if p not in poller.since}
-    return replace(poller, offered={**poller.offered, **new}, since={**poller.since, **new})
+    grant_epochs = member.owned
+    lost_partitions = {
+        partition: _NEXT_EPOCH
+        for partition in poller.taken
+        if partition not in grant_epochs or grant_epochs[partition] > poller.since[partition]
+    }
+    if lost_partitions or poller.withdrawn:
+        confirmed_partitions = {
+            partition: change_epoch
+            for partition, change_epoch in poller.taken.items()
+            if partition not in lost_partitions
+        }
+        return replace(
+            poller, taken=confirmed_partitions, withdrawn={**poller.withdrawn, **lost_partitions}
+        )
+    new_partitions = {
+        partition: _NEXT_EPOCH for partition in grant_epochs if partition not in poller.since
+    }
+    return replace(
+        poller,
+        offered={**poller.offered, **new_partitions},
+        since={**poller.since, **new_partitions},
+    )
 
 
 def _with_new_epoch(poller: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poller:
@@ -187,9 +209,21 @@ def _with_new_epoch(poller: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poll
     `reported_epoch` is the epoch in the member's heartbeat, and becomes the oldest valid one. It is 0 if
     the member has rejoined or has left temporarily, which invalidates all its earlier epochs.
     """
-    since, offered, taken, withdrawn = (
-        {p: epoch if changed == _NEXT_EPOCH else changed for p, changed in each.items()}
-        for each in (poller.since, poller.offered, poller.taken, poller.withdrawn)
+    first_sent_epochs, offered_partitions, confirmed_partitions, withdrawn_partitions = (
+        {
+            partition: epoch if change_epoch == _NEXT_EPOCH else change_epoch
+            for partition, change_epoch in epochs_by_partition.items()
+        }
+        for epochs_by_partition in (poller.since, poller.offered, poller.taken, poller.withdrawn)
     )
-    oldest = reported_epoch or epoch
-    return Poller(poller.subscription, epoch, oldest, poller.away, since, offered, taken, withdrawn)
+    oldest_epoch = reported_epoch or epoch
+    return Poller(
+        poller.subscription,
+        epoch,
+        oldest_epoch,
+        poller.away,
+        first_sent_epochs,
+        offered_partitions,
+        confirmed_partitions,
+        withdrawn_partitions,
+    )

@@ -131,8 +131,8 @@ def check_heartbeat(
     """
     member = require_member(state, name, member_id)
     check_member_epoch(name, member, member_epoch)
-    seen = member_epoch == member.epoch and assigned_count == len(member.owned)
-    return HeartbeatResult(member.epoch, seen and not member.revoking)
+    has_seen_assignment = member_epoch == member.epoch and assigned_count == len(member.owned)
+    return HeartbeatResult(member.epoch, has_seen_assignment and not member.revoking)
 
 
 def current_assignment(
@@ -153,7 +153,11 @@ def committed_offsets(
     group = require_group(state, name)
     if partitions is None:
         return dict(_iterate_commits(group))
-    return {p: found for p in partitions if (found := group.resumable_commit_of(p)) is not None}
+    return {
+        partition: commit
+        for partition in partitions
+        if (commit := group.resumable_commit_of(partition)) is not None
+    }
 
 
 def partitions_to_read_from_start(
@@ -169,15 +173,16 @@ def partitions_to_read_from_start(
     created after the group. Raises UNKNOWN_GROUP.
     """
     group = require_group(state, name)
-    since = group.younger_from
+    first_newer_serial = group.younger_from
     return tuple(
         partition
         for partition in partitions
         if group.is_reset_to_start(partition)
         or (
-            since
+            first_newer_serial
             and group.resumable_commit_of(partition) is None
-            and partition.partition >= catalog.count_partitions_before(partition.topic_id, since)
+            and partition.partition
+            >= catalog.count_partitions_before(partition.topic_id, first_newer_serial)
         )
     )
 
@@ -205,8 +210,8 @@ def unowned_partitions(group: Group) -> tuple[TopicPartition, ...]:
     """
     if group.protocol_type:
         return ()
-    owned = sum(p.topic_id in group.topics for p in group.owners)
-    if owned == sum(view.partition_count for view in group.topics.values()):
+    owned_count = sum(partition.topic_id in group.topics for partition in group.owners)
+    if owned_count == sum(view.partition_count for view in group.topics.values()):
         return ()
     return tuple(
         partition
@@ -235,7 +240,7 @@ def list_groups(state: CoordinatorState) -> tuple[GroupListing, ...]:
 def describe_group(state: CoordinatorState, name: GroupName) -> GroupDetails:
     """Return the details of a group. Raises UNKNOWN_GROUP."""
     group = require_group(state, name)
-    names = {view.name for view in group.topics.values()}
+    topic_names = {view.name for view in group.topics.values()}
     return GroupDetails(
         name,
         group_phase(group),
@@ -248,10 +253,16 @@ def describe_group(state: CoordinatorState, name: GroupName) -> GroupDetails:
                 member.epoch,
                 member.joined_at_ms,
                 tuple(sorted(member.owned))
-                or tuple(p for p in member.assigned if p.topic_id in group.topics),
+                or tuple(
+                    partition for partition in member.assigned if partition.topic_id in group.topics
+                ),
                 tuple(sorted(member.revoking)),
                 member.target,
-                tuple(t for t in member.info.subscription.topics if t not in names),
+                tuple(
+                    topic_name
+                    for topic_name in member.info.subscription.topics
+                    if topic_name not in topic_names
+                ),
             )
             for member in group.members_in_join_order()
         ),
@@ -266,38 +277,48 @@ def describe_group(state: CoordinatorState, name: GroupName) -> GroupDetails:
 
 def subscribers_of_topic(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
     """Return the members that subscribe to a topic, in the order in which they joined."""
-    found = resolve_subscribers(group, group.members_in_join_order())
-    return tuple(subscriber.member_id for subscriber in found if topic_id in subscriber.topics)
+    subscribers = resolve_subscribers(group, group.members_in_join_order())
+    return tuple(
+        subscriber.member_id for subscriber in subscribers if topic_id in subscriber.topics
+    )
 
 
 def groups_to_refresh(
-    state: CoordinatorState, after: TopicCatalog, before: TopicCatalog | None = None
+    state: CoordinatorState, new_catalog: TopicCatalog, old_catalog: TopicCatalog | None = None
 ) -> tuple[GroupName, ...]:
     """Return the sorted names of the groups that a change of the cluster's topics may affect.
 
-    Each needs a TopicsChanged command. Only the topics that differ between `before` and `after` are
-    examined. A new coordinator leader omits `before`, so that all topics are examined. The result may
+    Each needs a TopicsChanged command. Only the topics that differ between `old_catalog` and `new_catalog` are
+    examined. A new coordinator leader omits `old_catalog`, so that all topics are examined. The result may
     include unaffected groups, but never omits an affected one.
     """
-    earlier = before.by_name if before is not None else {}
+    old_topics_by_name = old_catalog.by_name if old_catalog is not None else {}
     subscriptions = dict.fromkeys(
         member.info.subscription
         for group in state.groups.values()
         for member in group.members.values()
     )
-    patterns = {each.pattern: None for each in subscriptions if each.pattern}
-    subscribed = (name for each in subscriptions for name in each.topics)
-    changed = {
-        name: None
-        for name in ({**after.by_name, **earlier} if patterns else subscribed)
-        if (now := after.by_name.get(name)) is not (then := earlier.get(name)) and now != then
+    patterns = {
+        subscription.pattern: None for subscription in subscriptions if subscription.pattern
     }
-    matching = {text: _pattern_matches_any(text, changed) for text in patterns}
+    subscribed_names = (name for subscription in subscriptions for name in subscription.topics)
+    changed_names = {
+        name: None
+        for name in (
+            {**new_catalog.by_name, **old_topics_by_name} if patterns else subscribed_names
+        )
+        if (new_topic := new_catalog.by_name.get(name))
+        is not (old_topic := old_topics_by_name.get(name))
+        and new_topic != old_topic
+    }
+    has_match_by_pattern = {
+        pattern: _pattern_matches_any(pattern, changed_names) for pattern in patterns
+    }
     return tuple(
         sorted(
             name
             for name, group in state.groups.items()
-            if _is_affected_by_topic_change(group, after, changed, matching)
+            if _is_affected_by_topic_change(group, new_catalog, changed_names, has_match_by_pattern)
         )
     )
 
@@ -308,16 +329,20 @@ def _pattern_matches_any(text: str, names: Iterable[str]) -> bool:
 
 
 def _is_affected_by_topic_change(
-    group: Group, after: TopicCatalog, changed: dict[str, None], matching: dict[str, bool]
+    group: Group,
+    new_catalog: TopicCatalog,
+    changed_names: dict[str, None],
+    has_match_by_pattern: dict[str, bool],
 ) -> bool:
-    if after.next_serial and not group.younger_from:
+    if new_catalog.next_serial and not group.younger_from:
         return True
-    if any(topic_id not in after.by_id for topic_id in (*group.commits, *group.topics)):
+    if any(topic_id not in new_catalog.by_id for topic_id in (*group.commits, *group.topics)):
         return True
     subscriptions = dict.fromkeys(member.info.subscription for member in group.members.values())
     return any(
-        (s.pattern and matching[s.pattern]) or any(name in changed for name in s.topics)
-        for s in subscriptions
+        (subscription.pattern and has_match_by_pattern[subscription.pattern])
+        or any(name in changed_names for name in subscription.topics)
+        for subscription in subscriptions
     )
 
 

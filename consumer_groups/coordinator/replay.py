@@ -59,22 +59,22 @@ def replay(state: CoordinatorState, record: Record) -> CoordinatorState:
     group = state.groups.get(record.group)
     match record:
         case GroupCreated() if group is None:
-            holdings = add_usage(
+            usage_by_creator = add_usage(
                 state.usage_by_creator, record.creator, UsageOfGroupCreator(groups=1)
             )
             return replace(
-                state, groups=state.groups.put(new_group(record)), usage_by_creator=holdings
+                state, groups=state.groups.put(new_group(record)), usage_by_creator=usage_by_creator
             )
         case GroupDeleted():
             if group is None:
                 return state
-            freed = UsageOfGroupCreator(-1, -group.commit_count, -group.classic_bytes)
+            usage_delta = UsageOfGroupCreator(-1, -group.commit_count, -group.classic_bytes)
             return CoordinatorState(
                 state.groups.without(record.group),
                 Epoch(max(state.epoch_floor, group.epoch)),
                 state.commit_count - group.commit_count,
                 state.classic_bytes - group.classic_bytes,
-                add_usage(state.usage_by_creator, group.creator, freed),
+                add_usage(state.usage_by_creator, group.creator, usage_delta),
             )
         case _:
             if group is None:
@@ -106,22 +106,26 @@ def _apply_commits_to_groups(
     return state
 
 
-def _with_group_replaced(state: CoordinatorState, before: Group, after: Group) -> CoordinatorState:
-    more_commits = after.commit_count - before.commit_count
-    more_bytes = 0
-    if after.members is not before.members:
-        more_bytes = after.classic_bytes - before.classic_bytes
-    holdings = state.usage_by_creator
-    if more_commits or more_bytes:
-        holdings = add_usage(
-            holdings, after.creator, UsageOfGroupCreator(0, more_commits, more_bytes)
+def _with_group_replaced(
+    state: CoordinatorState, old_group: Group, updated_group: Group
+) -> CoordinatorState:
+    commit_count_delta = updated_group.commit_count - old_group.commit_count
+    delta_bytes = 0
+    if updated_group.members is not old_group.members:
+        delta_bytes = updated_group.classic_bytes - old_group.classic_bytes
+    usage_by_creator = state.usage_by_creator
+    if commit_count_delta or delta_bytes:
+        usage_by_creator = add_usage(
+            usage_by_creator,
+            updated_group.creator,
+            UsageOfGroupCreator(0, commit_count_delta, delta_bytes),
         )
     return CoordinatorState(
-        state.groups.put(after),
+        state.groups.put(updated_group),
         state.epoch_floor,
-        state.commit_count + more_commits,
-        state.classic_bytes + more_bytes,
-        holdings,
+        state.commit_count + commit_count_delta,
+        state.classic_bytes + delta_bytes,
+        usage_by_creator,
     )
 
 
@@ -143,8 +147,8 @@ def apply_to_group(group: Group, record: Record) -> Group:
         case OffsetsCommitted():
             return _apply_commits(group, [record])
         case OffsetsStaged():
-            others = _staged_by_other_producers(group, record.staged.producer_id)
-            return replace(group, staged=(*others, record.staged))
+            other_staged_offsets = _staged_by_other_producers(group, record.staged.producer_id)
+            return replace(group, staged=(*other_staged_offsets, record.staged))
         case StagingEnded():
             return replace(group, staged=_staged_by_other_producers(group, record.producer_id))
         case MemberJoined():
@@ -157,14 +161,17 @@ def apply_to_group(group: Group, record: Record) -> Group:
             rebalance = Rebalance(
                 record.epoch, record.cause, record.at_ms, record.member_id, record.detail
             )
-            newest = (*group.rebalances, rebalance)[-RECENT_REBALANCES_MAX:]
-            return replace(group, epoch=record.epoch, rebalances=newest)
+            recent_rebalances = (*group.rebalances, rebalance)[-RECENT_REBALANCES_MAX:]
+            return replace(group, epoch=record.epoch, rebalances=recent_rebalances)
         case TopicsResolved():
             return replace(
                 group,
                 catalog_version=max(group.catalog_version, record.catalog_version),
                 topics={view.topic_id: view for view in record.topics},
-                patterns={found.pattern: found.topic_ids for found in record.patterns},
+                patterns={
+                    pattern_match.pattern: pattern_match.topic_ids
+                    for pattern_match in record.patterns
+                },
             )
         case TargetAssigned():
             return _apply_target_assigned(group, record)
@@ -185,7 +192,11 @@ def apply_to_group(group: Group, record: Record) -> Group:
 
 
 def _staged_by_other_producers(group: Group, producer_id: int) -> tuple[StagedOffsets, ...]:
-    return tuple(each for each in group.staged if each.producer_id != producer_id)
+    return tuple(
+        staged_offsets
+        for staged_offsets in group.staged
+        if staged_offsets.producer_id != producer_id
+    )
 
 
 def _apply_classic_record(
@@ -195,7 +206,9 @@ def _apply_classic_record(
     match record:
         case RebalanceBegan():
             group = replace(group, protocol_type=record.protocol_type, leader=NO_MEMBER)
-            members = {key: replace(each, awaited=True) for key, each in members.items()}
+            members = {
+                member_id: replace(member, awaited=True) for member_id, member in members.items()
+            }
         case ProtocolsOffered():
             if member := members.get(record.member_id):
                 members[record.member_id] = replace(
@@ -203,31 +216,42 @@ def _apply_classic_record(
                 )
         case GenerationBegan():
             group = replace(group, assignor=record.protocol, leader=record.leader)
-            for key, each in group.members.items():
-                members[key] = replace(each, epoch=group.epoch, awaited=key == record.leader)
+            for member_id, group_member in group.members.items():
+                members[member_id] = replace(
+                    group_member, epoch=group.epoch, awaited=member_id == record.leader
+                )
         case AssignmentsSent():
-            sent = {each.member_id: each for each in record.assignments}
-            for key, each in group.members.items():
-                _, data, assigned = sent.get(key, ClassicAssignment(key))
-                members[key] = replace(each, assignment=data, assigned=assigned, awaited=False)
+            assignments_by_member = {
+                assignment.member_id: assignment for assignment in record.assignments
+            }
+            for member_id, group_member in group.members.items():
+                _, assignment_bytes, assigned_partitions = assignments_by_member.get(
+                    member_id, ClassicAssignment(member_id)
+                )
+                members[member_id] = replace(
+                    group_member,
+                    assignment=assignment_bytes,
+                    assigned=assigned_partitions,
+                    awaited=False,
+                )
     return replace(group, members=members)
 
 
 def _apply_member_joined(group: Group, record: MemberJoined) -> Group:
     info = record.member
-    known = group.members.get(info.member_id)
+    existing_member = group.members.get(info.member_id)
     if not group.members:
         group = replace(group, protocol_type="")
     elif group.protocol_type and record.replaces:
-        known = group.members.get(record.replaces)
+        existing_member = group.members.get(record.replaces)
         if group.leader == record.replaces:
             group = replace(group, leader=info.member_id)
     target: tuple[TopicPartition, ...] = ()
     if record.replaces and record.replaces in group.members:
         target = group.members[record.replaces].target
         group = _without_member(group, record.replaces, record.joined_at_ms)
-    if known is not None:
-        member = replace(known, info=info)
+    if existing_member is not None:
+        member = replace(existing_member, info=info)
     else:
         member = Member(info, record.joined_epoch, record.joined_at_ms, target=target)
     instances = group.instances
@@ -258,7 +282,11 @@ def _without_member(group: Group, member_id: MemberId, at_ms: int) -> Group:
     member = group.members.get(member_id)
     if member is None:
         return group
-    members = {key: each for key, each in group.members.items() if key != member_id}
+    members = {
+        other_id: other_member
+        for other_id, other_member in group.members.items()
+        if other_id != member_id
+    }
     owners = dict(group.owners)
     wanted_by = dict(group.wanted_by)
     for partition in (*member.owned, *member.revoking):
@@ -268,7 +296,11 @@ def _without_member(group: Group, member_id: MemberId, at_ms: int) -> Group:
             del wanted_by[partition]
     instances = group.instances
     if instances.get(member.info.instance_id) == member_id:
-        instances = {key: each for key, each in instances.items() if each != member_id}
+        instances = {
+            instance_id: instance_member_id
+            for instance_id, instance_member_id in instances.items()
+            if instance_member_id != member_id
+        }
     return replace(
         group,
         members=members,
@@ -307,20 +339,20 @@ def _apply_members_reconciled(group: Group, record: MembersReconciled) -> Group:
         member = members.get(change.member_id)
         if member is None:
             continue
-        owned = dict(member.owned)
-        revoking = dict(member.revoking)
+        owned_partitions = dict(member.owned)
+        revoking_partitions = dict(member.revoking)
         for partition in change.revoking:
-            if partition in owned:
-                revoking[partition] = owned.pop(partition)
+            if partition in owned_partitions:
+                revoking_partitions[partition] = owned_partitions.pop(partition)
         for partition in change.released:
-            if partition in revoking:
-                del revoking[partition]
+            if partition in revoking_partitions:
+                del revoking_partitions[partition]
                 owners.pop(partition, None)
         for partition in change.granted:
-            owned[partition] = change.epoch
+            owned_partitions[partition] = change.epoch
             owners[partition] = change.member_id
         members[change.member_id] = replace(
-            member, epoch=change.epoch, owned=owned, revoking=revoking
+            member, epoch=change.epoch, owned=owned_partitions, revoking=revoking_partitions
         )
     return replace(group, members=members, owners=owners)
 
@@ -328,49 +360,60 @@ def _apply_members_reconciled(group: Group, record: MembersReconciled) -> Group:
 def _apply_partitions_fenced(group: Group, partitions: tuple[TopicPartition, ...]) -> Group:
     members = dict(group.members)
     owners = dict(group.owners)
-    lost: dict[MemberId, dict[TopicPartition, None]] = {}
+    fenced_by_member: dict[MemberId, dict[TopicPartition, None]] = {}
     for partition in partitions:
         owner = owners.pop(partition, None)
         if owner is not None and owner in members:
-            lost.setdefault(owner, {})[partition] = None
-    for member_id, gone in lost.items():
+            fenced_by_member.setdefault(owner, {})[partition] = None
+    for member_id, fenced_partitions in fenced_by_member.items():
         member = members[member_id]
         members[member_id] = replace(
             member,
-            owned={p: epoch for p, epoch in member.owned.items() if p not in gone},
-            revoking={p: epoch for p, epoch in member.revoking.items() if p not in gone},
+            owned={
+                partition: epoch
+                for partition, epoch in member.owned.items()
+                if partition not in fenced_partitions
+            },
+            revoking={
+                partition: epoch
+                for partition, epoch in member.revoking.items()
+                if partition not in fenced_partitions
+            },
         )
     return replace(group, members=members, owners=owners)
 
 
 def _apply_commits(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
-    touched: dict[TopicId, dict[PartitionNumber, Commit]] = {}
-    count = group.commit_count
+    updated_commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
+    commit_count = group.commit_count
     version = group.catalog_version
     for record in records:
         version = max(version, record.catalog_version)
         for (topic_id, number), offset, leader_term, metadata in record.offsets:
-            commits = touched.get(topic_id)
+            commits = updated_commits.get(topic_id)
             if commits is None:
-                commits = touched[topic_id] = dict(group.commits.get(topic_id, {}))
-            count += number not in commits
+                commits = updated_commits[topic_id] = dict(group.commits.get(topic_id, {}))
+            commit_count += number not in commits
             commits[number] = Commit(offset, leader_term, metadata, record.at_ms)
     return replace(
-        group, commits={**group.commits, **touched}, commit_count=count, catalog_version=version
+        group,
+        commits={**group.commits, **updated_commits},
+        commit_count=commit_count,
+        catalog_version=version,
     )
 
 
 def _apply_offsets_forgotten(group: Group, record: OffsetsForgotten) -> Group:
     commits = dict(group.commits)
-    touched: dict[TopicId, dict[PartitionNumber, Commit]] = {}
-    count = group.commit_count
+    updated_commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
+    commit_count = group.commit_count
     for topic_id, number in record.partitions:
-        if topic_id not in touched:
-            touched[topic_id] = dict(commits.get(topic_id, {}))
-        count -= touched[topic_id].pop(number, None) is not None
-    for topic_id, left in touched.items():
-        if left:
-            commits[topic_id] = left
+        if topic_id not in updated_commits:
+            updated_commits[topic_id] = dict(commits.get(topic_id, {}))
+        commit_count -= updated_commits[topic_id].pop(number, None) is not None
+    for topic_id, remaining_commits in updated_commits.items():
+        if remaining_commits:
+            commits[topic_id] = remaining_commits
         else:
             commits.pop(topic_id, None)
-    return replace(group, commits=commits, commit_count=count)
+    return replace(group, commits=commits, commit_count=commit_count)

@@ -59,34 +59,45 @@ def decide_stage_offsets(
         decide_commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
     check_catalog_not_stale(draft.group, command.catalog)
     check_partitions_exist([partition for partition, *_ in offsets], command.catalog)
-    newest = {each.partition: each for each in offsets}
-    rank = 1 + max((max(each.ranks, default=0) for each in draft.group.staged), default=0)
-    ranks = dict.fromkeys(newest, rank)
+    latest_offsets = {offset.partition: offset for offset in offsets}
+    rank = 1 + max(
+        (max(staged_offsets.ranks, default=0) for staged_offsets in draft.group.staged), default=0
+    )
+    ranks = dict.fromkeys(latest_offsets, rank)
     if (
-        before := _staged_offsets_of_producer(draft.group, command.producer_id)
-    ) and before.serial == command.serial:
-        newest = {each.partition: each for each in before.offsets} | newest
-        ranks = _arrival_order_by_partition(before) | ranks
-    merged = tuple(sorted(newest.values()))
-    check_committed_offset_limit(state, draft.group, merged)
-    others = sum(len(each.offsets) for each in draft.group.staged if each is not before)
-    if others + len(merged) > STAGED_OFFSETS_MAX:
+        previously_staged := _staged_offsets_of_producer(draft.group, command.producer_id)
+    ) and previously_staged.serial == command.serial:
+        latest_offsets = {
+            offset.partition: offset for offset in previously_staged.offsets
+        } | latest_offsets
+        ranks = _arrival_order_by_partition(previously_staged) | ranks
+    merged_offsets = tuple(sorted(latest_offsets.values()))
+    check_committed_offset_limit(state, draft.group, merged_offsets)
+    other_offset_count = sum(
+        len(staged_offsets.offsets)
+        for staged_offsets in draft.group.staged
+        if staged_offsets is not previously_staged
+    )
+    if other_offset_count + len(merged_offsets) > STAGED_OFFSETS_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_COMMITS,
-            f"group {name} would have {others + len(merged)} offsets in open transactions, and at"
+            f"group {name} would have {other_offset_count + len(merged_offsets)} offsets in open transactions, and at"
             f" most {STAGED_OFFSETS_MAX} are allowed",
-            {"value": str(others + len(merged)), "maximum": str(STAGED_OFFSETS_MAX)},
+            {
+                "value": str(other_offset_count + len(merged_offsets)),
+                "maximum": str(STAGED_OFFSETS_MAX),
+            },
         )
-    staged = StagedOffsets(
+    new_staged_offsets = StagedOffsets(
         command.producer_id,
         command.serial,
-        merged,
+        merged_offsets,
         command.catalog.version,
         command.transactional_id,
         command.now_ms,
-        tuple(ranks[each.partition] for each in merged),
+        tuple(ranks[offset.partition] for offset in merged_offsets),
     )
-    draft.emit(OffsetsStaged(name, staged))
+    draft.emit(OffsetsStaged(name, new_staged_offsets))
     return draft.records, OffsetsStored(name, len(offsets))
 
 
@@ -98,30 +109,39 @@ def decide_resolve_staged_offsets(
     The response counts the offsets that were pending, which may be none.
     """
     group = state.groups.get(command.group)
-    staged = None if group is None else _staged_offsets_of_producer(group, command.producer_id)
-    if group is None or staged is None or staged.serial > command.serial:
+    staged_offsets = (
+        None if group is None else _staged_offsets_of_producer(group, command.producer_id)
+    )
+    if group is None or staged_offsets is None or staged_offsets.serial > command.serial:
         return [], OffsetsStored(command.group, 0)
     records: list[Record] = [StagingEnded(command.group, command.producer_id)]
-    if command.commit and staged.serial == command.serial:
+    if command.commit and staged_offsets.serial == command.serial:
         records.append(
-            OffsetsCommitted(command.group, command.now_ms, staged.offsets, staged.catalog_version)
+            OffsetsCommitted(
+                command.group,
+                command.now_ms,
+                staged_offsets.offsets,
+                staged_offsets.catalog_version,
+            )
         )
-        records += _drop_superseded_staged_offsets(group, _arrival_order_by_partition(staged))
-    return records, OffsetsStored(command.group, len(staged.offsets))
+        records += _drop_superseded_staged_offsets(
+            group, _arrival_order_by_partition(staged_offsets)
+        )
+    return records, OffsetsStored(command.group, len(staged_offsets.offsets))
 
 
 def supersede_staged_offsets(
-    state: CoordinatorState, decided: tuple[Sequence[Record], Response]
+    state: CoordinatorState, decision: tuple[Sequence[Record], Response]
 ) -> tuple[Sequence[Record], Response]:
     """Extend the records of ordinary offset commits, so that they override open transactions.
 
     The added records remove the transactions' pending offsets for the same partitions.
     """
-    records, response = decided
-    for record in decided[0]:
+    records, response = decision
+    for record in decision[0]:
         group = state.groups.get(record.group)
         if group is not None and group.staged and isinstance(record, OffsetsCommitted):
-            ranks = {each.partition: inf for each in record.offsets}
+            ranks = {offset.partition: inf for offset in record.offsets}
             records = [*records, *_drop_superseded_staged_offsets(group, ranks)]
     return records, response
 
@@ -133,25 +153,37 @@ def _drop_superseded_staged_offsets(
 
     A rank is an offset's place in the order of arrival. `ranks` has the committed rank by partition.
     """
-    for staged in group.staged:
-        kept = {
-            p: rank
-            for p, rank in _arrival_order_by_partition(staged).items()
-            if rank >= ranks.get(p, 0)
+    for staged_offsets in group.staged:
+        remaining_ranks = {
+            partition: rank
+            for partition, rank in _arrival_order_by_partition(staged_offsets).items()
+            if rank >= ranks.get(partition, 0)
         }
-        if not kept:
-            yield StagingEnded(group.name, staged.producer_id)
-        elif len(kept) < len(staged.offsets):
-            offsets = tuple(each for each in staged.offsets if each.partition in kept)
+        if not remaining_ranks:
+            yield StagingEnded(group.name, staged_offsets.producer_id)
+        elif len(remaining_ranks) < len(staged_offsets.offsets):
+            offsets = tuple(
+                offset for offset in staged_offsets.offsets if offset.partition in remaining_ranks
+            )
             yield OffsetsStaged(
-                group.name, replace(staged, offsets=offsets, ranks=tuple(kept.values()))
+                group.name,
+                replace(staged_offsets, offsets=offsets, ranks=tuple(remaining_ranks.values())),
             )
 
 
-def _arrival_order_by_partition(staged: StagedOffsets) -> dict[TopicPartition, int]:
-    ranks = staged.ranks or (0,) * len(staged.offsets)
-    return {each.partition: rank for each, rank in zip(staged.offsets, ranks, strict=True)}
+def _arrival_order_by_partition(staged_offsets: StagedOffsets) -> dict[TopicPartition, int]:
+    ranks = staged_offsets.ranks or (0,) * len(staged_offsets.offsets)
+    return {
+        offset.partition: rank for offset, rank in zip(staged_offsets.offsets, ranks, strict=True)
+    }
 
 
 def _staged_offsets_of_producer(group: Group, producer_id: int) -> StagedOffsets | None:
-    return next((each for each in group.staged if each.producer_id == producer_id), None)
+    return next(
+        (
+            staged_offsets
+            for staged_offsets in group.staged
+            if staged_offsets.producer_id == producer_id
+        ),
+        None,
+    )

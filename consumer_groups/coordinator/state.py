@@ -146,7 +146,15 @@ class Group:
     def classic_bytes(self) -> int:
         """The total size of the metadata and assignments of members that use Kafka's classic protocol."""
         members = self.members.values() if self.protocol_type else ()
-        return sum(map(len, chain([m.assignment for m in members], *[m.metadata for m in members])))
+        return sum(
+            map(
+                len,
+                chain(
+                    [member.assignment for member in members],
+                    *[member.metadata for member in members],
+                ),
+            )
+        )
 
     def commit_of(self, partition: TopicPartition) -> Commit | None:
         """Return the partition's last commit, or None."""
@@ -155,7 +163,9 @@ class Group:
 
     def partitions_in_open_transactions(self) -> frozenset[TopicPartition]:
         """Return the partitions whose committed offset an open transaction may still change."""
-        return frozenset(offset.partition for each in self.staged for offset in each.offsets)
+        return frozenset(
+            offset.partition for staged_offsets in self.staged for offset in staged_offsets.offsets
+        )
 
     def resumable_commit_of(self, partition: TopicPartition) -> Commit | None:
         """Return the partition's committed offset, or None if it has none at which reading can resume.
@@ -177,7 +187,9 @@ class Group:
 
     def members_in_join_order(self) -> list[Member]:
         """Return the members in the order in which they joined."""
-        return sorted(self.members.values(), key=lambda m: (m.joined_epoch, m.info.member_id))
+        return sorted(
+            self.members.values(), key=lambda member: (member.joined_epoch, member.info.member_id)
+        )
 
 
 class GroupsByName(Mapping[GroupName, Group]):
@@ -213,21 +225,21 @@ class GroupsByName(Mapping[GroupName, Group]):
 
     def put(self, group: Group) -> GroupsByName:
         """Return a copy in which this group is added, or replaces the group of the same name."""
-        place = _bucket_index(group.name)
-        bucket = dict(self._buckets[place])
+        bucket_index = _bucket_index(group.name)
+        bucket = dict(self._buckets[bucket_index])
         bucket[group.name] = group
-        return self._with_bucket(place, bucket)
+        return self._with_bucket(bucket_index, bucket)
 
     def without(self, name: GroupName) -> GroupsByName:
         """Return a copy without the named group."""
-        place = _bucket_index(name)
-        bucket = {key: group for key, group in self._buckets[place].items() if key != name}
-        return self._with_bucket(place, bucket)
+        bucket_index = _bucket_index(name)
+        bucket = {key: group for key, group in self._buckets[bucket_index].items() if key != name}
+        return self._with_bucket(bucket_index, bucket)
 
-    def _with_bucket(self, place: int, bucket: dict[GroupName, Group]) -> GroupsByName:
+    def _with_bucket(self, bucket_index: int, bucket: dict[GroupName, Group]) -> GroupsByName:
         buckets = list(self._buckets)
-        buckets[place] = bucket
-        return GroupsByName(buckets, self._size + len(bucket) - len(self._buckets[place]))
+        buckets[bucket_index] = bucket
+        return GroupsByName(buckets, self._size + len(bucket) - len(self._buckets[bucket_index]))
 
 
 def _bucket_index(name: GroupName) -> int:
@@ -243,14 +255,16 @@ class UsageOfGroupCreator(NamedTuple):
 
 
 def add_usage(
-    holdings: Mapping[str, UsageOfGroupCreator], user: str, more: UsageOfGroupCreator
+    usage_by_creator: Mapping[str, UsageOfGroupCreator], user: str, usage_delta: UsageOfGroupCreator
 ) -> dict[str, UsageOfGroupCreator]:
-    """Return a copy of the usage per user, with `more` added for `user`. `more` may be negative."""
-    after = dict(holdings)
-    holding = UsageOfGroupCreator(*map(add, after.pop(user, UsageOfGroupCreator()), more))
-    if holding.groups:
-        after[user] = holding
-    return after
+    """Return a copy of the usage per user, with `usage_delta` added for `user`. `usage_delta` may be negative."""
+    new_usage_by_creator = dict(usage_by_creator)
+    user_usage = UsageOfGroupCreator(
+        *map(add, new_usage_by_creator.pop(user, UsageOfGroupCreator()), usage_delta)
+    )
+    if user_usage.groups:
+        new_usage_by_creator[user] = user_usage
+    return new_usage_by_creator
 
 
 @dataclass(frozen=True, slots=True)

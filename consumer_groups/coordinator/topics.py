@@ -48,11 +48,11 @@ def check_catalog_not_stale(group: Group, catalog: TopicCatalog) -> None:
 
 
 def check_topics_exist(
-    subscription: Subscription, before: Subscription, catalog: TopicCatalog
+    subscription: Subscription, old_subscription: Subscription, catalog: TopicCatalog
 ) -> None:
     """Raise UNKNOWN_TOPIC unless the newly subscribed topics exist. They may be deleted later."""
     for name in subscription.topics:
-        if name not in catalog.by_name and name not in before.topics:
+        if name not in catalog.by_name and name not in old_subscription.topics:
             raise GroupError(
                 GroupErrorReason.UNKNOWN_TOPIC,
                 f"topic {name[:249]!a} does not exist: check its name. It may also have been"
@@ -69,8 +69,8 @@ def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> b
     """
     check_catalog_not_stale(draft.group, catalog)
     if not draft.group.younger_from and catalog.next_serial:
-        began = _infer_first_newer_partition(draft.group, catalog)
-        draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, began))
+        first_newer_serial = _infer_first_newer_partition(draft.group, catalog)
+        draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, first_newer_serial))
     group = draft.group
     names, patterns = _subscribed_names_and_patterns(group)
     if len(patterns) > PATTERNS_PER_GROUP_MAX:
@@ -80,20 +80,25 @@ def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> b
             f" {PATTERNS_PER_GROUP_MAX} are allowed",
             {"value": str(len(patterns)), "maximum": str(PATTERNS_PER_GROUP_MAX)},
         )
-    same_version = catalog.version == group.catalog_version
+    is_same_version = catalog.version == group.catalog_version
     matches = {
         pattern: group.patterns[pattern]
-        if same_version and pattern in group.patterns
+        if is_same_version and pattern in group.patterns
         else _matching_topic_ids(pattern, catalog)
         for pattern in patterns
     }
-    wanted = {catalog.by_name[n].topic_id: None for n in names if n in catalog.by_name}
+    subscribed_topic_ids = {
+        catalog.by_name[name].topic_id: None for name in names if name in catalog.by_name
+    }
     for ids in matches.values():
-        wanted.update(dict.fromkeys(ids))
-    views = {topic_id: _topic_view_for_group(group, catalog, topic_id) for topic_id in wanted}
+        subscribed_topic_ids.update(dict.fromkeys(ids))
+    views = {
+        topic_id: _topic_view_for_group(group, catalog, topic_id)
+        for topic_id in subscribed_topic_ids
+    }
     _check_subscription_limits(group, views)
     topics_changed = views != group.topics
-    if topics_changed or matches != group.patterns or (patterns and not same_version):
+    if topics_changed or matches != group.patterns or (patterns and not is_same_version):
         draft.emit(_topics_resolved_record(group, catalog.version, views, matches))
     return topics_changed
 
@@ -102,12 +107,12 @@ def drop_unsubscribed_topics(draft: GroupDecisionDraft) -> None:
     """Drop the topics and patterns that no member subscribes to any longer."""
     group = draft.group
     names, patterns = _subscribed_names_and_patterns(group)
-    matches = {p: ids for p, ids in group.patterns.items() if p in patterns}
-    matched = {topic_id: None for ids in matches.values() for topic_id in ids}
+    matches = {pattern: ids for pattern, ids in group.patterns.items() if pattern in patterns}
+    matched_topic_ids = {topic_id: None for ids in matches.values() for topic_id in ids}
     views = {
         topic_id: view
         for topic_id, view in group.topics.items()
-        if view.name in names or topic_id in matched
+        if view.name in names or topic_id in matched_topic_ids
     }
     if views != group.topics or matches != group.patterns:
         draft.emit(_topics_resolved_record(group, group.catalog_version, views, matches))
@@ -119,27 +124,33 @@ def apply_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
     Members lose the partitions of deleted topics at once, without a revocation, because those will never
     have another owner. Their committed offsets are deleted.
     """
-    changed = resolve_subscriptions(draft, catalog)
+    has_topic_change = resolve_subscriptions(draft, catalog)
     group = draft.group
-    deleted = [p for p in group.owners if p.topic_id not in catalog.by_id]
-    if deleted:
-        draft.emit(PartitionsFenced(group.name, tuple(sorted(deleted))))
-    forgotten = [
+    deleted_partitions = [
+        partition for partition in group.owners if partition.topic_id not in catalog.by_id
+    ]
+    if deleted_partitions:
+        draft.emit(PartitionsFenced(group.name, tuple(sorted(deleted_partitions))))
+    partitions_to_forget = [
         TopicPartition(topic_id, number)
         for topic_id in sorted(group.commits)
         if topic_id not in catalog.by_id
         for number in sorted(group.commits[topic_id])
     ]
-    if forgotten:
-        draft.emit(OffsetsForgotten(group.name, tuple(forgotten), Forgotten.TOPIC_DELETED))
-    return changed or bool(deleted)
+    if partitions_to_forget:
+        draft.emit(
+            OffsetsForgotten(group.name, tuple(partitions_to_forget), Forgotten.TOPIC_DELETED)
+        )
+    return has_topic_change or bool(deleted_partitions)
 
 
 def _subscribed_names_and_patterns(group: Group) -> tuple[dict[str, None], list[str]]:
     """Return the topic names and the patterns in all members' subscriptions."""
     subscriptions = dict.fromkeys(member.info.subscription for member in group.members.values())
     names = {name: None for subscription in subscriptions for name in subscription.topics}
-    patterns = dict.fromkeys(s.pattern for s in subscriptions if s.pattern)
+    patterns = dict.fromkeys(
+        subscription.pattern for subscription in subscriptions if subscription.pattern
+    )
     return names, sorted(patterns)
 
 
@@ -157,12 +168,12 @@ def _infer_first_newer_partition(group: Group, catalog: TopicCatalog) -> Partiti
     that were added since the group last resolved its topics are certainly newer than the group. All
     earlier partitions count as older, as they did in that release.
     """
-    added = [
+    first_added_serials = [
         serials[view.partition_count]
         for topic_id, view in group.topics.items()
         if len(serials := catalog.serials.get(topic_id, ())) > view.partition_count
     ]
-    return min(added, default=catalog.next_serial)
+    return min(first_added_serials, default=catalog.next_serial)
 
 
 def _topic_view_for_group(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:

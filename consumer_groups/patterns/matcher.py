@@ -50,7 +50,7 @@ class _Automaton:
         self.start_state = self._add_states_for(node, 0)
         return self
 
-    def _add_state(self, consumes: frozenset[str] | None, *after: int) -> int:
+    def _add_state(self, consumes: frozenset[str] | None, *next_states: int) -> int:
         if len(self.consumes) >= PATTERN_STATES_MAX:
             raise GroupError(
                 GroupErrorReason.INVALID_PATTERN,
@@ -59,42 +59,44 @@ class _Automaton:
                 {"pattern": ascii(self._pattern_text), "maximum": str(PATTERN_STATES_MAX)},
             )
         self.consumes.append(consumes)
-        self.successors.append(after)
+        self.successors.append(next_states)
         return len(self.consumes) - 1
 
-    def _add_states_for(self, node: PatternNode, then: int) -> int:
-        """Add states that match the syntax tree `node` and lead to state `then`. Return the first."""
+    def _add_states_for(self, node: PatternNode, next_state: int) -> int:
+        """Add states that match the syntax tree `node` and lead to `next_state`. Return the first."""
         match node:
             case CharacterSet():
-                return self._add_state(node.allowed, then)
+                return self._add_state(node.allowed, next_state)
             case Concatenation():
                 for part in reversed(node.parts):
-                    then = self._add_states_for(part, then)
-                return then
+                    next_state = self._add_states_for(part, next_state)
+                return next_state
             case Alternation():
                 return self._add_state(
-                    None, *[self._add_states_for(branch, then) for branch in node.branches]
+                    None, *[self._add_states_for(branch, next_state) for branch in node.branches]
                 )
             case Repetition():
-                return self._add_repetition(node, then)
+                return self._add_repetition(node, next_state)
             case _:
                 assert_never(node)
 
-    def _add_repetition(self, node: Repetition, then: int) -> int:
+    def _add_repetition(self, node: Repetition, next_state: int) -> int:
         if node.most is None:
-            loop = self._add_state(None, then)
-            self.successors[loop] = (self._add_states_for(node.part, loop), then)
-            first = loop
+            loop_state = self._add_state(None, next_state)
+            self.successors[loop_state] = (self._add_states_for(node.part, loop_state), next_state)
+            start_state = loop_state
         else:
-            first = then
+            start_state = next_state
             for _ in range(node.most - node.least):
-                first = self._add_state(None, self._add_states_for(node.part, first), then)
+                start_state = self._add_state(
+                    None, self._add_states_for(node.part, start_state), next_state
+                )
         for _ in range(node.least):
-            size = len(self.consumes)
-            first = self._add_states_for(node.part, first)
-            if len(self.consumes) == size:
+            state_count = len(self.consumes)
+            start_state = self._add_states_for(node.part, start_state)
+            if len(self.consumes) == state_count:
                 break  # The part is empty, and nested repetitions of it must cost nothing.
-        return first
+        return start_state
 
 
 class Pattern:
@@ -109,15 +111,17 @@ class Pattern:
 
     def matches(self, name: str) -> bool:
         """Return whether the pattern matches the whole name."""
-        current = 0
+        current_set_index = 0
         for character in name:
-            following = self._transitions[current].get(character)
-            if following is None:
-                following, current = self._compute_transition(current, character)
-            if following == _NO_MATCH:
+            next_set_index = self._transitions[current_set_index].get(character)
+            if next_set_index is None:
+                next_set_index, current_set_index = self._compute_transition(
+                    current_set_index, character
+                )
+            if next_set_index == _NO_MATCH:
                 return False
-            current = following
-        return self._accepts[current]
+            current_set_index = next_set_index
+        return self._accepts[current_set_index]
 
     def _reset_cache(self) -> None:
         self._state_sets: list[tuple[int, ...]] = []
@@ -127,46 +131,55 @@ class Pattern:
         self._cache_state_set(self._start_states)
 
     def _cache_state_set(self, states: tuple[int, ...]) -> int:
-        known = self._index_by_state_set.get(states)
-        if known is not None:
-            return known
+        cached_index = self._index_by_state_set.get(states)
+        if cached_index is not None:
+            return cached_index
         self._index_by_state_set[states] = len(self._state_sets)
         self._state_sets.append(states)
         self._transitions.append({})
         self._accepts.append(states[:1] == (0,))
         return len(self._state_sets) - 1
 
-    def _compute_transition(self, current: int, character: str) -> tuple[int, int]:
-        """Compute and cache which set of automaton states follows the set `current` on a character.
+    def _compute_transition(self, current_set_index: int, character: str) -> tuple[int, int]:
+        """Compute and cache which set of automaton states follows the set `current_set_index` on a character.
 
         Sets are identified by their index in the cache. Return the index of the next set, and the
-        index of `current`, which changes if the cache had to be cleared.
+        index of `current_set_index`, which changes if the cache had to be cleared.
         """
-        states = self._state_sets[current]
+        states = self._state_sets[current_set_index]
         if len(self._state_sets) >= PATTERN_CACHE_MAX:
             self._reset_cache()
-            current = self._cache_state_set(states)
-        onward = [
+            current_set_index = self._cache_state_set(states)
+        next_states = [
             self._successors[state][0]
             for state in states
-            if (allowed := self._characters_by_state[state]) is not None and character in allowed
+            if (allowed_characters := self._characters_by_state[state]) is not None
+            and character in allowed_characters
         ]
-        following = self._cache_state_set(self._epsilon_closure(onward)) if onward else _NO_MATCH
-        self._transitions[current][character] = following
-        return following, current
+        next_set_index = (
+            self._cache_state_set(self._epsilon_closure(next_states)) if next_states else _NO_MATCH
+        )
+        self._transitions[current_set_index][character] = next_set_index
+        return next_set_index, current_set_index
 
     def _epsilon_closure(self, states: tuple[int, ...] | list[int]) -> tuple[int, ...]:
         """Return the automaton states that are reachable from `states` without reading a character.
 
         States that only branch are left out.
         """
-        found: dict[int, None] = {}
-        pending = list(states)
-        while pending:
-            state = pending.pop()
-            if state in found:
+        visited_states: dict[int, None] = {}
+        states_to_visit = list(states)
+        while states_to_visit:
+            state = states_to_visit.pop()
+            if state in visited_states:
                 continue
-            found[state] = None
+            visited_states[state] = None
             if self._characters_by_state[state] is None:
-                pending += self._successors[state]
-        return tuple(sorted(s for s in found if s == 0 or self._characters_by_state[s] is not None))
+                states_to_visit += self._successors[state]
+        return tuple(
+            sorted(
+                state
+                for state in visited_states
+                if state == 0 or self._characters_by_state[state] is not None
+            )
+        )

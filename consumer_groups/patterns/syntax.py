@@ -76,13 +76,13 @@ class _Parser:
     def __init__(self, text: str) -> None:
         self._text = text
         self.position = 1 if text.startswith("^") else 0
-        anchored = text.endswith("$") and not text.endswith("\\$")
-        self.end = len(text) - 1 if anchored else len(text)
+        has_end_anchor = text.endswith("$") and not text.endswith("\\$")
+        self.end = len(text) - 1 if has_end_anchor else len(text)
 
-    def refuse(self, why: str) -> NoReturn:
+    def refuse(self, reason: str) -> NoReturn:
         raise GroupError(
             GroupErrorReason.INVALID_PATTERN,
-            f"pattern {self._text!a} is not understood at character {self.position}: {why}",
+            f"pattern {self._text!a} is not understood at character {self.position}: {reason}",
             {"pattern": ascii(self._text), "at": str(self.position)},
         )
 
@@ -101,40 +101,46 @@ class _Parser:
         return parts[0] if len(parts) == 1 else Concatenation(tuple(parts))
 
     def _parse_repetition(self, part: PatternNode) -> PatternNode:
-        least = 1
-        most = 1
+        min_count = 1
+        max_count = 1
         match self._peek():
             case "*":
-                least = 0
-                most = -1
+                min_count = 0
+                max_count = -1
             case "+":
-                least = 1
-                most = -1
+                min_count = 1
+                max_count = -1
             case "?":
-                least = 0
-                most = 1
+                min_count = 0
+                max_count = 1
             case "{":
-                least, most = self._parse_bounds()
+                min_count, max_count = self._parse_bounds()
             case _:
                 return part
         self.position += 1
         if self._peek() and self._peek() in "*+?{":
             self.refuse("a repetition follows a repetition")
-        return Repetition(part, least, None if most < 0 else most)
+        return Repetition(part, min_count, None if max_count < 0 else max_count)
 
     def _parse_bounds(self) -> tuple[int, int]:
         """Parse {m}, {m,} or {m,n} up to the closing brace. A maximum of -1 means no limit."""
-        close = self._text.find("}", self.position)
-        inner = self._text[self.position + 1 : close] if close >= 0 else ""
-        low, comma, high = inner.partition(",")
-        if not low.isdecimal() or not low.isascii() or (high and not high.isdecimal()):
+        closing_brace_index = self._text.find("}", self.position)
+        bounds_text = (
+            self._text[self.position + 1 : closing_brace_index] if closing_brace_index >= 0 else ""
+        )
+        min_text, comma, max_text = bounds_text.partition(",")
+        if (
+            not min_text.isdecimal()
+            or not min_text.isascii()
+            or (max_text and not max_text.isdecimal())
+        ):
             self.refuse("a repetition must be {m}, {m,} or {m,n}")
-        least = int(low)
-        most = int(high) if high else (-1 if comma else least)
-        if least > REPETITIONS_MAX or most > REPETITIONS_MAX or 0 <= most < least:
+        min_count = int(min_text)
+        max_count = int(max_text) if max_text else (-1 if comma else min_count)
+        if min_count > REPETITIONS_MAX or max_count > REPETITIONS_MAX or 0 <= max_count < min_count:
             self.refuse(f"repetition counts must be 0 to {REPETITIONS_MAX}, the smaller one first")
-        self.position = close
-        return least, most
+        self.position = closing_brace_index
+        return min_count, max_count
 
     def _parse_atom(self, depth: int) -> PatternNode:
         match self._text[self.position]:
@@ -184,16 +190,16 @@ class _Parser:
 
     def _parse_character_set(self) -> frozenset[str]:
         self.position += 1
-        negated = self._consume_if("^")
-        found: list[str] = []
+        is_negated = self._consume_if("^")
+        characters: list[str] = []
         while not self._consume_if("]"):
             if not self._peek():
                 self.refuse("']' is missing")
             if self._peek() == "\\":
-                found += sorted(self._parse_escape())
+                characters += sorted(self._parse_escape())
                 continue
-            first = self._parse_literal()
-            last = first
+            range_start = self._parse_literal()
+            range_end = range_start
             if (
                 self._text[self.position : self.position + 1] == "-"
                 and self._text[self.position + 1 :][:1] != "]"
@@ -201,13 +207,15 @@ class _Parser:
                 self.position += 1
                 if not self._peek() or self._peek() == "\\":
                     self.refuse("a range must end with a literal character")
-                last = self._parse_literal()
-            if first > last:
-                self.refuse(f"the range {first}-{last} is empty")
-            found += [c for c in sorted(ALPHABET) if first <= c <= last]
-        if not found:
+                range_end = self._parse_literal()
+            if range_start > range_end:
+                self.refuse(f"the range {range_start}-{range_end} is empty")
+            characters += [
+                character for character in sorted(ALPHABET) if range_start <= character <= range_end
+            ]
+        if not characters:
             self.refuse("an empty set matches nothing")
-        return ALPHABET - frozenset(found) if negated else frozenset(found)
+        return ALPHABET - frozenset(characters) if is_negated else frozenset(characters)
 
     def _peek(self) -> str:
         return self._text[self.position] if self.position < self.end else ""

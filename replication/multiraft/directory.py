@@ -52,9 +52,9 @@ class LeaderDirectory:
 
     def record_announcement(self, announcement: Announcement) -> None:
         """Record a group's announced leader, unless a leader of the same or a later term is known."""
-        known = self._leaders.get(announcement.group_id)
-        if known is not None:
-            if known.term >= announcement.term:
+        known_leader = self._leaders.get(announcement.group_id)
+        if known_leader is not None:
+            if known_leader.term >= announcement.term:
                 return
             del self._leaders[announcement.group_id]
         elif len(self._leaders) >= self._groups_max:
@@ -73,11 +73,15 @@ class LeaderDirectory:
 
     def read_leader_changes(self, position: int, entries_max: int) -> tuple[bytes, int]:
         """Return the encoded leader changes from number `position` on, and the next position to read."""
-        first = max(0, position - self._feed_start)
-        data = bytes(
-            self._change_feed[first * FEED_ENTRY.size : (first + entries_max) * FEED_ENTRY.size]
+        first_index = max(0, position - self._feed_start)
+        encoded_changes = bytes(
+            self._change_feed[
+                first_index * FEED_ENTRY.size : (first_index + entries_max) * FEED_ENTRY.size
+            ]
         )
-        return data, self._feed_start + first + len(data) // FEED_ENTRY.size
+        return encoded_changes, self._feed_start + first_index + len(
+            encoded_changes
+        ) // FEED_ENTRY.size
 
     def _compact_feed(self) -> None:
         """Shrink the list of leader changes, by dropping superseded changes and deleted groups.
@@ -88,8 +92,8 @@ class LeaderDirectory:
         for group_id in self._select_deleted_groups(self._leaders):
             del self._leaders[group_id]
         self._change_feed = bytearray().join(
-            FEED_ENTRY.pack(group_id, known.term, known.node_id)
-            for group_id, known in self._leaders.items()
+            FEED_ENTRY.pack(group_id, leader.term, leader.node_id)
+            for group_id, leader in self._leaders.items()
         )
         self._feed_start = self._feed_end - len(self._leaders)
         self._compact_at_position = self._feed_end + len(self._leaders) + FEED_SLACK

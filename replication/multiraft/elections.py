@@ -51,8 +51,8 @@ class ElectionSchedule:
         if self._stopped:
             return
         self._deadlines_ms[group_id] = due_ms
-        queued = self._heap_deadlines_ms.get(group_id)
-        if queued is None or due_ms < queued:
+        queued_due_ms = self._heap_deadlines_ms.get(group_id)
+        if queued_due_ms is None or due_ms < queued_due_ms:
             self._heap_deadlines_ms[group_id] = due_ms
             heapq.heappush(self._heap, (due_ms, group_id))
             self._arm_timer(due_ms)
@@ -87,13 +87,13 @@ class ElectionSchedule:
     def _start_due_elections(self) -> None:
         self._timer = None
         now_ms = self._clock.monotonic_ms()
-        begun = 0
-        while self._heap and begun < self._elections_per_batch:
-            at_ms, group_id = self._heap[0]
-            if at_ms > now_ms:
+        started_count = 0
+        while self._heap and started_count < self._elections_per_batch:
+            queued_due_ms, group_id = self._heap[0]
+            if queued_due_ms > now_ms:
                 break
             heapq.heappop(self._heap)
-            if self._heap_deadlines_ms.get(group_id) != at_ms:
+            if self._heap_deadlines_ms.get(group_id) != queued_due_ms:
                 continue
             del self._heap_deadlines_ms[group_id]
             due_ms = self._deadlines_ms.get(group_id)
@@ -104,7 +104,9 @@ class ElectionSchedule:
                 heapq.heappush(self._heap, (due_ms, group_id))
                 continue
             del self._deadlines_ms[group_id]
-            begun += 1
+            started_count += 1
             self._begin_election(group_id)
         if self._heap and not self._stopped:
-            self._arm_timer(max(self._heap[0][0], now_ms + _BATCH_INTERVAL_MS if begun else now_ms))
+            self._arm_timer(
+                max(self._heap[0][0], now_ms + _BATCH_INTERVAL_MS if started_count else now_ms)
+            )

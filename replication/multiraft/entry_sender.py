@@ -103,13 +103,13 @@ class EntrySender:
         if self.is_batching_sends:
             return ()
         group = self._group
-        awaited = self._awaited_responses
-        takes_entries = group.node.peers.can_send_entries
+        awaited_responses = self._awaited_responses
+        can_send_entries = group.node.peers.can_send_entries
         return tuple(
             [
                 peer
                 for peer in self._pipelined_peers
-                if peer not in awaited and takes_entries(group.node_of(peer))
+                if peer not in awaited_responses and can_send_entries(group.node_of(peer))
             ]
         )
 
@@ -158,9 +158,9 @@ class EntrySender:
 
     def send_empty(self, message: AppendEntries, node_id: NodeId) -> None:
         """Send an AppendEntries without entries, as a probe or to report the commit position."""
-        awaited = self._expect_response(message.to, message.previous.end)
+        awaited_response = self._expect_response(message.to, message.previous.end)
         if not self._group.node.peers.is_append_stream_up(node_id):
-            awaited.lost = True
+            awaited_response.lost = True
         self._group.node.peers.send(node_id, self._group.group_id, message)
 
     def _defer_send_to_retry_timer(self, effect: SendEntries) -> None:
@@ -233,7 +233,7 @@ class EntrySender:
         if not frames:
             group.step(EntriesSent(effect.to, previous, previous, 0))
             return
-        last = self._position_after(previous, frames)
+        end_position = self._position_after(previous, frames)
         message = AppendEntries(
             group.replica_id,
             effect.to,
@@ -242,9 +242,9 @@ class EntrySender:
             group.commit_end,
             group.log.start.end,
         )
-        self._expect_response(effect.to, last.end)
+        self._expect_response(effect.to, end_position.end)
         group.node.peers.send_entries(node_id, group.group_id, message, frames)
-        group.step(EntriesSent(effect.to, previous, last, len(frames)))
+        group.step(EntriesSent(effect.to, previous, end_position, len(frames)))
 
     def _position_after(self, previous: LogPosition, frames: bytes) -> LogPosition:
         """Return the term and log position at which `frames` end. They begin at `previous`."""
@@ -269,15 +269,15 @@ class EntrySender:
 
     def _expect_response(self, peer: ReplicaId, end: Position) -> _AwaitedResponse:
         group = self._group
-        awaited = self._awaited_responses.get(peer)
-        if awaited is None:
-            awaited = self._awaited_responses[peer] = _AwaitedResponse(
+        awaited_response = self._awaited_responses.get(peer)
+        if awaited_response is None:
+            awaited_response = self._awaited_responses[peer] = _AwaitedResponse(
                 end, group.node.clock.monotonic_ms()
             )
             group.node.retry_rounds.add(group.group_id)
-        elif end > awaited.end:
-            awaited.end = end
-        return awaited
+        elif end > awaited_response.end:
+            awaited_response.end = end
+        return awaited_response
 
     def on_response(self, response: AppendEntriesResponse) -> None:
         """Record a peer's response to an AppendEntries, so that the append is not retried needlessly.
@@ -285,24 +285,24 @@ class EntrySender:
         After a rejection, the retry timer keeps watching the peer. The rejection may answer an earlier
         probe, and the probe that is now in flight could still be lost.
         """
-        awaited = self._awaited_responses.get(response.sender)
+        awaited_response = self._awaited_responses.get(response.sender)
         if not response.accepted:
             self._pipelined_peers.pop(response.sender, None)
         else:
             self._pipelined_peers[response.sender] = None
-        if awaited is None or awaited.lost:
+        if awaited_response is None or awaited_response.lost:
             return
-        if response.accepted and response.match_end >= awaited.end:
+        if response.accepted and response.match_end >= awaited_response.end:
             del self._awaited_responses[response.sender]
         else:
-            awaited.since_ms = self._group.node.clock.monotonic_ms()
+            awaited_response.since_ms = self._group.node.clock.monotonic_ms()
 
     def on_stream_changed(self, node_id: NodeId) -> None:
         """Treat unanswered messages to a node as lost when its append stream goes down or up."""
         group = self._group
         for peer in [
             *self._awaited_responses,
-            *(p for p in self._deferred_sends if p not in self._awaited_responses),
+            *(peer for peer in self._deferred_sends if peer not in self._awaited_responses),
         ]:
             if group.node_of(peer) == node_id:
                 self._treat_messages_as_lost(peer)
@@ -326,21 +326,21 @@ class EntrySender:
         """
         group = self._group
         settings = group.node.settings
-        again = False
-        for peer, awaited in list(self._awaited_responses.items()):
+        is_response_pending = False
+        for peer, awaited_response in list(self._awaited_responses.items()):
             node_id = group.node_of(peer)
             if node_id is None:
                 del self._awaited_responses[peer]
                 continue
             if not group.node.peers.is_append_stream_up(node_id):
                 continue
-            again = True
-            patience_ms = settings.retry_interval_ms
+            is_response_pending = True
+            timeout_ms = settings.retry_interval_ms
             if peer in self._pipelined_peers:
-                patience_ms = max(2 * settings.election_timeout_ms, patience_ms)
-            if now_ms - awaited.since_ms >= patience_ms:
+                timeout_ms = max(2 * settings.election_timeout_ms, timeout_ms)
+            if now_ms - awaited_response.since_ms >= timeout_ms:
                 self._treat_messages_as_lost(peer)
-        return again
+        return is_response_pending
 
     def _treat_messages_as_lost(self, peer: ReplicaId) -> None:
         """Forget the peer's unanswered messages, and make the core probe the peer again."""

@@ -98,20 +98,20 @@ class ElectionTimer:
         if group.role in {Role.PRE_CANDIDATE, Role.CANDIDATE}:
             self._set_deadline(0.4, 0.8)
 
-    def rely_on_heartbeats(self, node_id: NodeId, led: LedGroup) -> bool:
+    def rely_on_heartbeats(self, node_id: NodeId, led_group: LedGroup) -> bool:
         """Cancel the election deadline, because the heartbeats of `node_id` show that the leader lives.
 
-        Return False, and do nothing, unless this replica follows the leader and the term that `led`
+        Return False, and do nothing, unless this replica follows the leader and the term that `led_group`
         names.
         """
         group = self._group
         if (
             group.role is not Role.FOLLOWER
-            or group.term != led.term
-            or group.leader_replica != led.leader
+            or group.term != led_group.term
+            or group.leader_replica != led_group.leader
         ):
             return False
-        self._heartbeating_leader_node, self._heartbeat_term = node_id, led.term
+        self._heartbeating_leader_node, self._heartbeat_term = node_id, led_group.term
         group.node.elections.cancel(group.group_id)
         return True
 
@@ -158,26 +158,28 @@ class ElectionTimer:
         if node_id is not None:
             self._group.node.liveness.stop_following(self._group.group_id, node_id)
 
-    def _set_deadline(self, low: float, high: float, rank: int = 0) -> None:
+    def _set_deadline(self, min_timeouts: float, max_timeouts: float, rank: int = 0) -> None:
         group = self._group
         node = group.node
         # A configuration that removes this replica may be reverted until it is committed.
         if not group.membership.is_voter(group.replica_id) and group.core.membership_committed:
             node.elections.cancel(group.group_id)
             return
-        timeouts = low + (high - low) * node.random.random() + rank * _RANK_STEP
-        due_ms = node.clock.monotonic_ms() + timeouts * node.settings.election_timeout_ms
+        delay_timeouts = (
+            min_timeouts + (max_timeouts - min_timeouts) * node.random.random() + rank * _RANK_STEP
+        )
+        due_ms = node.clock.monotonic_ms() + delay_timeouts * node.settings.election_timeout_ms
         node.elections.set_deadline(group.group_id, due_ms)
 
-    def _campaign_rank(self, lost: ReplicaId | None) -> int:
+    def _campaign_rank(self, lost_leader: ReplicaId | None) -> int:
         """Return this voter's turn to campaign: 0 for the first voter, 1 for the next, and so on.
 
-        The turns follow the list of voters, beginning after the `lost` leader.
+        The turns follow the list of voters, beginning after `lost_leader`.
         """
-        voters = [v.replica_id for v in self._group.membership.voters]
-        own = self._group.replica_id
-        if own not in voters:
+        voters = [voter.replica_id for voter in self._group.membership.voters]
+        own_replica_id = self._group.replica_id
+        if own_replica_id not in voters:
             return len(voters)
-        if lost not in voters:
-            return voters.index(own)
-        return (voters.index(own) - voters.index(lost) - 1) % len(voters)
+        if lost_leader not in voters:
+            return voters.index(own_replica_id)
+        return (voters.index(own_replica_id) - voters.index(lost_leader) - 1) % len(voters)

@@ -22,7 +22,7 @@ from replication.types import NodeId, Position, ReplicaId
 def plan_recovery(
     group: RaftGroup,
     survivors: Sequence[ReplicaId],
-    lost: Container[ReplicaId],
+    lost_replicas: Container[ReplicaId],
     live_nodes: Container[NodeId],
     startup_wait_ms: float,
 ) -> ForcedRecovery:
@@ -31,7 +31,7 @@ def plan_recovery(
     Args:
         group: The local replica of the group.
         survivors: The members to keep, including the local replica.
-        lost: Members that no longer participate although their nodes are alive.
+        lost_replicas: Members that no longer participate although their nodes are alive.
         live_nodes: The nodes that this node considers live, including itself.
         startup_wait_ms: How much longer this node must run before it knows which nodes are live. It is 0
             or less if the node has run long enough.
@@ -40,7 +40,7 @@ def plan_recovery(
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason)
     end = group.core.end
-    reason = _why_majority_may_be_alive(group, lost, live_nodes, startup_wait_ms)
+    reason = _why_majority_may_be_alive(group, lost_replicas, live_nodes, startup_wait_ms)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason, end)
     leader_term, leader_commit_end = group.last_leader_commit or (group.term, Position(0))
@@ -53,8 +53,8 @@ def plan_recovery(
         end_term=end.term,
         commit_end=group.commit_end,
         leader_commit_end=leader_commit_end,
-        survivors=tuple(r for r in members if r.replica_id in survivors),
-        left_behind=tuple(r for r in members if r.replica_id not in survivors),
+        survivors=tuple(replica for replica in members if replica.replica_id in survivors),
+        left_behind=tuple(replica for replica in members if replica.replica_id not in survivors),
     )
 
 
@@ -69,7 +69,7 @@ def _why_log_is_unusable(group: RaftGroup, survivors: Sequence[ReplicaId]) -> st
 
 def _why_majority_may_be_alive(
     group: RaftGroup,
-    lost: Container[ReplicaId],
+    lost_replicas: Container[ReplicaId],
     live_nodes: Container[NodeId],
     startup_wait_ms: float,
 ) -> str | None:
@@ -77,14 +77,16 @@ def _why_majority_may_be_alive(
     if startup_wait_ms > 0:
         return f"the node started too recently to know which nodes are live: retry in {startup_wait_ms:.0f} ms"
     membership = group.membership
-    live = {
-        r.replica_id: r.node_id
-        for r in membership.replicas()
-        if r.node_id in live_nodes and r.replica_id not in lost and r.replica_id != group.replica_id
+    live_nodes_by_replica = {
+        replica.replica_id: replica.node_id
+        for replica in membership.replicas()
+        if replica.node_id in live_nodes
+        and replica.replica_id not in lost_replicas
+        and replica.replica_id != group.replica_id
     }
     if not group.core.lost:
-        live[group.replica_id] = group.node.node_id
-    if has_quorum(membership, live):
-        nodes = ", ".join(str(node_id) for node_id in sorted(live.values()))
+        live_nodes_by_replica[group.replica_id] = group.node.node_id
+    if has_quorum(membership, live_nodes_by_replica):
+        nodes = ", ".join(str(node_id) for node_id in sorted(live_nodes_by_replica.values()))
         return f"a majority of its members is alive, on nodes {nodes}"
     return None

@@ -108,10 +108,12 @@ class RaftGroup(ReplicaDriver):
         for draft in drafts:
             span += draft.span
             size_bytes += draft.size_bytes
-        waiting = self._proposals.uncommitted_bytes
-        limit = self.node.settings.group_uncommitted_bytes_max
-        if waiting and waiting + size_bytes > limit:
-            raise Overloaded(f"uncommitted bytes of group {self.group_id}", waiting, limit)
+        uncommitted_bytes = self._proposals.uncommitted_bytes
+        limit_bytes = self.node.settings.group_uncommitted_bytes_max
+        if uncommitted_bytes and uncommitted_bytes + size_bytes > limit_bytes:
+            raise Overloaded(
+                f"uncommitted bytes of group {self.group_id}", uncommitted_bytes, limit_bytes
+            )
         self.node.budget.check_room_for_proposal(size_bytes)
         self.log.check_room(size_bytes)
         base = self.log.end.end
@@ -126,7 +128,7 @@ class RaftGroup(ReplicaDriver):
             self.sender.is_batching_sends = False
 
     def _propose(
-        self, drafts: tuple[EntryDraft, ...], positions: int, size_bytes: int, is_control: bool
+        self, drafts: tuple[EntryDraft, ...], position_count: int, size_bytes: int, is_control: bool
     ) -> Proposal:
         if self._stepping:
             raise_violation("a proposal within a step", group_id=self.group_id)
@@ -134,13 +136,13 @@ class RaftGroup(ReplicaDriver):
         self._proposed_entries = drafts
         self._is_control_proposal = is_control
         self.step(
-            Propose(self._last_proposal_token, positions, size_bytes, self.sender.idle_peers())
+            Propose(self._last_proposal_token, position_count, size_bytes, self.sender.idle_peers())
         )
-        appended = self._appended_proposal
+        proposal = self._appended_proposal
         self._appended_proposal = None
-        if appended is None:
+        if proposal is None:
             raise self._failure_error() or self._not_leader_error()
-        return appended
+        return proposal
 
     def _check_accepts_proposals(self) -> None:
         """Raise NotLeader or StorageFailed unless this replica accepts proposals."""
@@ -194,24 +196,29 @@ class RaftGroup(ReplicaDriver):
 
     # -- transfer, membership, log start -------------------------------------------------------
 
-    async def transfer_leadership(self, to: NodeId) -> None:
-        """Transfer leadership to the voter on node `to`. Raises LeadershipTransferFailed."""
+    async def transfer_leadership(self, target_node: NodeId) -> None:
+        """Transfer leadership to the voter on `target_node`. Raises LeadershipTransferFailed."""
         self._check_accepts_proposals()
-        if to == self.node.node_id:
+        if target_node == self.node.node_id:
             return
-        target = next((v.replica_id for v in self.membership.voters if v.node_id == to), None)
-        if target is None or self._pending_requests.is_transferring:
-            reason = "it has no voting replica" if target is None else "a transfer is under way"
-            raise LeadershipTransferFailed(self.group_id, to, reason)
+        target_replica = next(
+            (voter.replica_id for voter in self.membership.voters if voter.node_id == target_node),
+            None,
+        )
+        if target_replica is None or self._pending_requests.is_transferring:
+            reason = (
+                "it has no voting replica" if target_replica is None else "a transfer is under way"
+            )
+            raise LeadershipTransferFailed(self.group_id, target_node, reason)
         term = self.term
-        done = self._pending_requests.begin_transfer()
-        self.step(TransferLeadership(target))
+        transfer_future = self._pending_requests.begin_transfer()
+        self.step(TransferLeadership(target_replica))
         try:
             async with asyncio.timeout(self.node.settings.election_timeout_ms / 1_000):
-                await asyncio.shield(done)
+                await asyncio.shield(transfer_future)
         except TimeoutError:
             raise LeadershipTransferFailed(
-                self.group_id, to, "it did not take over within the election timeout"
+                self.group_id, target_node, "it did not take over within the election timeout"
             ) from None
         finally:
             self._pending_requests.forget_transfer()
@@ -225,9 +232,9 @@ class RaftGroup(ReplicaDriver):
     def set_snapshot_source(self, source: SnapshotSource) -> None:
         self._snapshot_source = source
 
-    def request_snapshot(self, through: Position) -> bool:
+    def request_snapshot(self, end_position: Position) -> bool:
         return self._snapshot_source is not None and self._snapshot_source.save_snapshot_soon(
-            through
+            end_position
         )
 
     async def change_membership(self, target: Membership) -> None:
@@ -236,12 +243,12 @@ class RaftGroup(ReplicaDriver):
             raise MembershipChangeRefused(self.group_id, "the target must not be joint")
         if self._pending_requests.is_changing_membership:
             raise MembershipChangeRefused(self.group_id, "another change is under way")
-        settled = self.core.membership_committed
-        if settled and target == self.membership:
+        is_committed = self.core.membership_committed
+        if is_committed and target == self.membership:
             return
-        done = self._pending_requests.begin_membership_change(target)
+        change_future = self._pending_requests.begin_membership_change(target)
         self.step(ChangeMembership(target))
-        await asyncio.shield(done)
+        await asyncio.shield(change_future)
 
     async def force_membership(self, survivors: Sequence[ReplicaId]) -> None:
         """Continue in a new recovery epoch, with the survivors as the only voters.
@@ -249,18 +256,18 @@ class RaftGroup(ReplicaDriver):
         Return when this replica leads and has committed an entry of its term. The caller must first
         check with `forced_recovery` that the recovery is allowed.
         """
-        done = self._pending_requests.add_leadership_waiter()
-        lost = self.log.lost
-        durable = None
+        leadership_future = self._pending_requests.add_leadership_waiter()
+        was_log_lost = self.log.lost
+        loss_persisted_future = None
         self.step(ForceMembership(tuple(survivors)))
-        if lost and not self.core.lost:
+        if was_log_lost and not self.core.lost:
             # The term and vote of the new recovery epoch were written first, so no checkpoint
             # records the accepted loss without them.
-            durable = self.log.accept_loss()
+            loss_persisted_future = self.log.accept_loss()
         self.election_timer.on_campaign_started()
-        await asyncio.shield(done)
-        if durable is not None:
-            await asyncio.shield(durable)
+        await asyncio.shield(leadership_future)
+        if loss_persisted_future is not None:
+            await asyncio.shield(loss_persisted_future)
 
     def on_leader_announced(self, term: Term) -> None:
         """Handle another node's announcement that it leads this group in `term`.
@@ -302,9 +309,9 @@ class RaftGroup(ReplicaDriver):
             raise self._not_leader_error()
         if start <= self.start:
             return
-        done = self._pending_requests.begin_log_start_move(start)
+        commit_future = self._pending_requests.begin_log_start_move(start)
         self.step(ProposeLogStart(start))
-        await asyncio.shield(done)
+        await asyncio.shield(commit_future)
 
     def _on_membership_changed(self, effect: MembershipChanged) -> None:
         if effect.committed:
@@ -389,16 +396,16 @@ class RaftGroup(ReplicaDriver):
 
     def _add_to_heartbeats(self) -> None:
         """Add this group, which this node leads, to the heartbeats sent to its members' nodes."""
-        nodes = dict.fromkeys(r.node_id for r in self.membership.replicas())
+        nodes = dict.fromkeys(replica.node_id for replica in self.membership.replicas())
         nodes.pop(self.node.node_id, None)
         self.node.liveness.add_led_group(self.group_id, self.term, self.replica_id, tuple(nodes))
         self.update_live_peers()
 
     def update_live_peers(self) -> None:
         """Notify the Raft core if the set of peers whose nodes respond has changed."""
-        live = self.live_peers()
-        if live != self.core.live_peers:
-            self.step(LivePeersChanged(interned(live)))
+        live_peers = self.live_peers()
+        if live_peers != self.core.live_peers:
+            self.step(LivePeersChanged(interned(live_peers)))
 
     def live_peers(self) -> frozenset[ReplicaId]:
         """Return the peers whose nodes respond to heartbeats.
@@ -470,22 +477,22 @@ class RaftGroup(ReplicaDriver):
         self.election_timer.on_append_received(message)
         return True
 
-    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
+    def handle_leader_claim(self, node_id: NodeId, led_group: LedGroup) -> Term | None:
         """Handle a heartbeat in which a node claims to lead this group.
 
         Return None if this replica follows that leader. Otherwise return the term with which the
         heartbeat response must reject the claim.
         """
-        if self.core.ignores_sender(led.leader, led.term):
+        if self.core.ignores_sender(led_group.leader, led_group.term):
             return Term(0)
-        if self.failed is not None or not led.leader:
+        if self.failed is not None or not led_group.leader:
             return self.term
-        if not self.accepts_message_from(led.leader, node_id) or led.term < self.term:
+        if not self.accepts_message_from(led_group.leader, node_id) or led_group.term < self.term:
             return self.term
-        if self.role is Role.LEADER and led.term == self.term:
+        if self.role is Role.LEADER and led_group.term == self.term:
             return self.term
-        self.step(LeaderHeartbeatReceived(led.leader, led.term))
-        return None if self.election_timer.rely_on_heartbeats(node_id, led) else self.term
+        self.step(LeaderHeartbeatReceived(led_group.leader, led_group.term))
+        return None if self.election_timer.rely_on_heartbeats(node_id, led_group) else self.term
 
     def on_higher_term_seen(self, term: Term) -> None:
         """Handle a report that a peer's replica is in a later term."""

@@ -39,7 +39,10 @@ def hash_of_group_and_term(group_id: GroupId, term: Term) -> int:
 
 def hash_of_led_groups(groups: Iterable[LedGroup]) -> int:
     """Return a hash of the groups and terms that a heartbeat covers, regardless of their order."""
-    return sum(hash_of_group_and_term(led.group_id, led.term) for led in groups) & _MASK
+    return (
+        sum(hash_of_group_and_term(led_group.group_id, led_group.term) for led_group in groups)
+        & _MASK
+    )
 
 
 class SentHeartbeatSet:
@@ -70,16 +73,16 @@ class SentHeartbeatSet:
 
     def term_of(self, group_id: GroupId) -> Term | None:
         """Return the term in which this node leads the group, or None if it is not in the set."""
-        led = self._groups.get(group_id)
-        return None if led is None else led.term
+        led_group = self._groups.get(group_id)
+        return None if led_group is None else led_group.term
 
     def add(self, group_id: GroupId, term: Term, leader: ReplicaId) -> None:
         """Add a group that this node leads and that has a replica on the peer."""
-        known = self._groups.get(group_id)
-        if known is not None:
-            if known.term == term:
+        existing_group = self._groups.get(group_id)
+        if existing_group is not None:
+            if existing_group.term == term:
                 return
-            self._hash -= hash_of_group_and_term(group_id, known.term)
+            self._hash -= hash_of_group_and_term(group_id, existing_group.term)
         self._groups[group_id] = LedGroup(group_id, term, leader)
         self._hash = (self._hash + hash_of_group_and_term(group_id, term)) & _MASK
         self._note_change(group_id)
@@ -88,9 +91,9 @@ class SentHeartbeatSet:
         """Remove a group that this node no longer leads, or that no longer has a replica on the
         peer.
         """
-        known = self._groups.pop(group_id, None)
-        if known is not None:
-            self._hash = (self._hash - hash_of_group_and_term(group_id, known.term)) & _MASK
+        removed_group = self._groups.pop(group_id, None)
+        if removed_group is not None:
+            self._hash = (self._hash - hash_of_group_and_term(group_id, removed_group.term)) & _MASK
             self._note_change(group_id)
 
     def _note_change(self, group_id: GroupId) -> None:
@@ -105,27 +108,42 @@ class SentHeartbeatSet:
         """Build the next heartbeat for the peer."""
         if self._version and not self._agreed_version:
             return Heartbeat(boot_id, self._version, self._hash, tuple(self._groups.values()))
-        changes = tuple(self._groups.get(g) or LedGroup(g, NO_TERM) for g in self._changed_groups)
+        changes = tuple(
+            self._groups.get(group_id) or LedGroup(group_id, NO_TERM)
+            for group_id in self._changed_groups
+        )
         return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
 
-    def on_response(self, answer: HeartbeatAnswer) -> list[GroupId]:
+    def on_response(self, response: HeartbeatAnswer) -> list[GroupId]:
         """Record which groups the peer's heartbeat response says that it does not follow.
 
         Return the groups for which that answer has changed.
         """
-        self._agreed_version = agreed = answer.agreed_set_version
+        self._agreed_version = agreed_version = response.agreed_set_version
         self._changed_groups = {
-            g: version for g, version in self._changed_groups.items() if version > agreed
+            group_id: version
+            for group_id, version in self._changed_groups.items()
+            if version > agreed_version
         }
-        if agreed != self._version:
+        if agreed_version != self._version:
             return []
-        if not answer.refused and not self.refused:
+        if not response.refused and not self.refused:
             return []
-        refused = {r.group_id: r.term for r in answer.refused if r.group_id in self._groups}
-        changed = [g for g in refused if self.refused.get(g) != refused[g]]
-        changed += [g for g in self.refused if g not in refused]
-        self.refused = refused
-        return changed
+        refusal_terms = {
+            refusal.group_id: refusal.term
+            for refusal in response.refused
+            if refusal.group_id in self._groups
+        }
+        changed_group_ids = [
+            group_id
+            for group_id in refusal_terms
+            if self.refused.get(group_id) != refusal_terms[group_id]
+        ]
+        changed_group_ids += [
+            group_id for group_id in self.refused if group_id not in refusal_terms
+        ]
+        self.refused = refusal_terms
+        return changed_group_ids
 
 
 class ReceivedHeartbeatSet:
@@ -159,38 +177,50 @@ class ReceivedHeartbeatSet:
         the result would not match the heartbeat's hash, change nothing and return None. The peer must
         then send its whole list.
         """
-        changes = {led.group_id: led for led in heartbeat.groups or heartbeat.changes}
+        changes = {
+            led_group.group_id: led_group for led_group in heartbeat.groups or heartbeat.changes
+        }
         if heartbeat.groups is not None or not heartbeat.set_version:
-            gone = [g for g in (*self.followed, *self.refused) if g not in changes]
-            changes.update((g, LedGroup(g, NO_TERM)) for g in gone)
-        changes = {g: led for g, led in changes.items() if led != self._find_group(g)}
-        old = [led for led in map(self._find_group, changes) if led is not None]
-        new = [led for led in changes.values() if led.term]
+            unlisted_group_ids = [
+                group_id for group_id in (*self.followed, *self.refused) if group_id not in changes
+            ]
+            changes.update(
+                (group_id, LedGroup(group_id, NO_TERM)) for group_id in unlisted_group_ids
+            )
+        changes = {
+            group_id: led_group
+            for group_id, led_group in changes.items()
+            if led_group != self._find_group(group_id)
+        }
+        old_groups = [
+            led_group for led_group in map(self._find_group, changes) if led_group is not None
+        ]
+        new_groups = [led_group for led_group in changes.values() if led_group.term]
         if (
-            self.set_hash - hash_of_led_groups(old) + hash_of_led_groups(new)
+            self.set_hash - hash_of_led_groups(old_groups) + hash_of_led_groups(new_groups)
         ) & _MASK != heartbeat.set_hash:
             return None
         self.boot_id = heartbeat.boot_id
         self.version = heartbeat.set_version
         self.set_hash = heartbeat.set_hash
-        dropped = [g for g in changes if self.followed.pop(g, None)]
-        for led in old:
-            self.refused.pop(led.group_id, None)
-        self.refused.update((led.group_id, led) for led in new)
-        return dropped
+        dropped_group_ids = [group_id for group_id in changes if self.followed.pop(group_id, None)]
+        for led_group in old_groups:
+            self.refused.pop(led_group.group_id, None)
+        self.refused.update((led_group.group_id, led_group) for led_group in new_groups)
+        return dropped_group_ids
 
     def _find_group(self, group_id: GroupId) -> LedGroup | None:
         return self.followed.get(group_id) or self.refused.get(group_id)
 
     def forget(self) -> list[GroupId]:
         """Forget which groups the peer leads, and return those in which a local replica followed it."""
-        followed = list(self.followed)
+        followed_group_ids = list(self.followed)
         self.version = 0
         self.set_hash = 0
         self.boot_id = 0
         self.followed = {}
         self.refused = {}
-        return followed
+        return followed_group_ids
 
     def follow(self, led: LedGroup) -> None:
         """Record that the local replica now accepts the peer as the leader of this group."""
@@ -199,11 +229,11 @@ class ReceivedHeartbeatSet:
 
     def mark_not_followed(self, group_id: GroupId) -> None:
         """Record that the local replica of this group no longer accepts the peer as its leader."""
-        led = self.followed.pop(group_id, None)
-        if led is not None:
-            self.refused[group_id] = led
+        led_group = self.followed.pop(group_id, None)
+        if led_group is not None:
+            self.refused[group_id] = led_group
 
     def build_response(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
         """Build a heartbeat response that confirms the known list of groups, except for `refusals`."""
-        refused = tuple(refusals)
-        return HeartbeatAnswer(boot_id, self.version, refused[:_REFUSED_MAX])
+        refused_groups = tuple(refusals)
+        return HeartbeatAnswer(boot_id, self.version, refused_groups[:_REFUSED_MAX])

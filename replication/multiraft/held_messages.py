@@ -24,12 +24,14 @@ class MessagesAwaitingFsync:
     def __len__(self) -> int:
         return len(self._messages)
 
-    def hold(self, after: WriteSequence, message: Message) -> None:
-        """Hold a message back until the write with the sequence number `after` is durable."""
-        self._messages.append((after, message))
+    def hold(self, required_write: WriteSequence, message: Message) -> None:
+        """Hold a message back until the write with the sequence number `required_write` is durable."""
+        self._messages.append((required_write, message))
 
-    def release(self, durable: WriteSequence, term: Term, send: Callable[[Message], None]) -> None:
-        """Send the messages that waited for the write `durable` or for an earlier write.
+    def release(
+        self, durable_write: WriteSequence, term: Term, send: Callable[[Message], None]
+    ) -> None:
+        """Send the messages that waited for `durable_write` or for an earlier write.
 
         Messages from a term before `term` are dropped, except vote responses.
         """
@@ -37,13 +39,13 @@ class MessagesAwaitingFsync:
             return
         messages = self._messages
         self._messages = []
-        for after, message in messages:
+        for required_write, message in messages:
             if message.term < term and not isinstance(message, VoteResponse):
                 continue
-            if after <= durable:
+            if required_write <= durable_write:
                 send(message)
             else:
-                self._messages.append((after, message))
+                self._messages.append((required_write, message))
 
     def clear(self) -> None:
         self._messages.clear()

@@ -292,22 +292,22 @@ class MultiRaft:
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
-        lost: Sequence[ReplicaId] = (),
+        lost_replicas: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
         group = self._groups.get(group_id)
         if group is None:
             raise UnknownGroup(group_id)
-        listened_ms = self._clock.monotonic_ms() - self._started_ms
-        startup_wait_ms = _STARTUP_WAIT_TIMEOUTS * self._settings.election_timeout_ms - listened_ms
-        return plan_recovery(group, survivors, lost, self.live_nodes(), startup_wait_ms)
+        uptime_ms = self._clock.monotonic_ms() - self._started_ms
+        startup_wait_ms = _STARTUP_WAIT_TIMEOUTS * self._settings.election_timeout_ms - uptime_ms
+        return plan_recovery(group, survivors, lost_replicas, self.live_nodes(), startup_wait_ms)
 
     async def force_membership(
         self,
         group_id: GroupId,
         survivors: Sequence[ReplicaId],
-        lost: Sequence[ReplicaId] = (),
+        lost_replicas: Sequence[ReplicaId] = (),
     ) -> ForcedRecovery:
-        recovery = self.plan_forced_recovery(group_id, survivors, lost)
+        recovery = self.plan_forced_recovery(group_id, survivors, lost_replicas)
         await self._groups[group_id].force_membership(survivors)
         return recovery
 
@@ -317,15 +317,15 @@ class MultiRaft:
         An announcement that names this node is ignored, because the local replica may have stepped
         down since.
         """
-        announced = self._leader_directory.find_leader(group_id)
-        if announced is not None and announced.node_id == self._identity.node_id:
-            announced = None
+        announced_leader = self._leader_directory.find_leader(group_id)
+        if announced_leader is not None and announced_leader.node_id == self._identity.node_id:
+            announced_leader = None
         group = self._groups.get(group_id)
         if group is None or group.failed is not None:
-            return announced
+            return announced_leader
         leader = group.leader
-        if leader is None or (announced is not None and announced.term > group.term):
-            return announced
+        if leader is None or (announced_leader is not None and announced_leader.term > group.term):
+            return announced_leader
         return KnownLeader(group.term, leader)
 
     def live_nodes(self) -> frozenset[NodeId]:
@@ -394,15 +394,18 @@ class MultiRaft:
 
     def _on_members_changed(self, group_id: GroupId, membership: Membership) -> None:
         """Record the data directory id of each member of a group, and connect to new members' nodes."""
-        by_node: dict[NodeId, tuple[DirectoryId, ...]] = {}
+        directory_ids_by_node: dict[NodeId, tuple[DirectoryId, ...]] = {}
         for replica in membership.replicas():
             if replica.node_id != self._identity.node_id:
-                before = by_node.get(replica.node_id, ())
-                by_node[replica.node_id] = (*before, replica.directory_id)
+                earlier_directory_ids = directory_ids_by_node.get(replica.node_id, ())
+                directory_ids_by_node[replica.node_id] = (
+                    *earlier_directory_ids,
+                    replica.directory_id,
+                )
         for node_id, directories in self._peer_directory_ids.items():
-            if node_id not in by_node:
+            if node_id not in directory_ids_by_node:
                 directories.pop(group_id, None)
-        for node_id, directory_ids in by_node.items():
+        for node_id, directory_ids in directory_ids_by_node.items():
             self._peer_directory_ids.setdefault(node_id, {})[group_id] = interned(directory_ids)
         if self._mesh.on_members_changed(group_id, membership):
             self._peers.refresh_links()
@@ -438,9 +441,9 @@ class MultiRaft:
         group = self._groups.get(group_id)
         return group is not None and group.retry_unanswered(self._clock.monotonic_ms())
 
-    def _begin_install(self, group_id: GroupId, to: ReplicaId) -> None:
+    def _begin_install(self, group_id: GroupId, target_replica: ReplicaId) -> None:
         if (group := self._groups.get(group_id)) is not None:
-            self._install_sender.begin_install(group, to)
+            self._install_sender.begin_install(group, target_replica)
 
     def _announce_leader(self, announcement: Announcement) -> None:
         self._leader_directory.record_announcement(announcement)
@@ -478,8 +481,8 @@ class MultiRaft:
 
     # -- LogListener ---------------------------------------------------------------------------
 
-    def writes_completed(self, completed: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        for group_id, write in completed:
+    def writes_completed(self, completed_writes: Sequence[tuple[GroupId, WriteSequence]]) -> None:
+        for group_id, write in completed_writes:
             group = self._groups.get(group_id)
             if group is not None:
                 group.on_write_completed(write)
@@ -499,9 +502,9 @@ class MultiRaft:
 
     # -- LivenessListener ----------------------------------------------------------------------
 
-    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
-        group = self._groups.get(led.group_id)
-        return Term(0) if group is None else group.handle_leader_claim(node_id, led)
+    def handle_leader_claim(self, node_id: NodeId, led_group: LedGroup) -> Term | None:
+        group = self._groups.get(led_group.group_id)
+        return Term(0) if group is None else group.handle_leader_claim(node_id, led_group)
 
     def on_leader_lost(self, group_id: GroupId) -> None:
         group = self._groups.get(group_id)
@@ -533,40 +536,48 @@ class MultiRaft:
         self._node.lost_leaderships.on_heartbeat_timer(now_ms, lateness_ms, self._groups)
         if lateness_ms:
             self._node.outstanding_writes.discount_pause(lateness_ms)
-        metadata = self._groups.get(METADATA_GROUP)
+        metadata_group = self._groups.get(METADATA_GROUP)
         live_nodes = self._failure_detector.live_nodes()
         self._mesh.update_neighbours(
-            live_nodes, leads_metadata=metadata is not None and metadata.role is Role.LEADER
+            live_nodes,
+            leads_metadata=metadata_group is not None and metadata_group.role is Role.LEADER,
         )
         if self._mesh.sends_cluster_reports:
             self._report_writer.begin_heartbeat_interval([self._identity.node_id, *live_nodes])
         self._peers.refresh_links()
         self._failure_detector.set_neighbours(self.neighbours())
         self._clock.compare_clocks(self._addresses.nodes())
-        oldest_ms = self._node.outstanding_writes.longest_wait_began_ms()
-        stalled = oldest_ms is not None and now_ms - oldest_ms >= self._settings.election_timeout_ms
-        if stalled != self._node.disk_stalled:
-            self._node.disk_stalled = stalled
+        wait_began_ms = self._node.outstanding_writes.longest_wait_began_ms()
+        is_disk_stalled = (
+            wait_began_ms is not None
+            and now_ms - wait_began_ms >= self._settings.election_timeout_ms
+        )
+        if is_disk_stalled != self._node.disk_stalled:
+            self._node.disk_stalled = is_disk_stalled
             for group in list(self._groups.values()):
                 if group.role is Role.LEADER:
                     group.update_live_peers()
 
     def _send_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> None:
-        stamped = replace(
+        stamped_heartbeat = replace(
             heartbeat,
             sent_ms=int(self._clock.elapsed_ms()),
             durable_lsn=self._store.durable_lsn,
             spare=self._mesh.is_optional_neighbour(node_id),
             cursor=self._mesh.reports.cursor(node_id),
         )
-        self._peers.send_heartbeat(node_id, stamped)
+        self._peers.send_heartbeat(node_id, stamped_heartbeat)
 
     # -- PeerHandler ---------------------------------------------------------------------------
 
     def directories_of(self, node_id: NodeId) -> tuple[DirectoryId, ...]:
-        known = self._peer_directory_ids.get(node_id, {})
+        directory_ids_by_group = self._peer_directory_ids.get(node_id, {})
         return tuple(
-            dict.fromkeys(d for directories in dict.fromkeys(known.values()) for d in directories)
+            dict.fromkeys(
+                directory_id
+                for directories in dict.fromkeys(directory_ids_by_group.values())
+                for directory_id in directories
+            )
         )
 
     def check_own_journal(self, heard: PeerJournalPosition) -> str | None:
@@ -640,12 +651,12 @@ class MultiRaft:
     def on_peer_connected(self, node_id: NodeId) -> None:
         """Announce all of this node's leaderships to a peer whose control stream has come up."""
         self._handshake_refusals.pop(node_id, None)
-        led = [
+        announcements = [
             Announcement(group.group_id, group.term, self._identity.node_id)
             for group in self._groups.values()
             if group.role is Role.LEADER
         ]
-        self._peers.announce(led, to=node_id)
+        self._peers.announce(announcements, to=node_id)
         if self._mesh.is_large_cluster:
             self._repeat_pre_votes(node_id)
 

@@ -99,24 +99,29 @@ class InstallReceiver:
                 _failure_message(begin, group, "this node has no running replica of the group")
             )
             return
-        older = self._running_installs.get(begin.group_id)
-        if older is not None:
-            if older.is_finishing:
+        earlier_install = self._running_installs.get(begin.group_id)
+        if earlier_install is not None:
+            if earlier_install.is_finishing:
                 await bulk.send(
                     _failure_message(begin, group, "an earlier copy is still replacing the log")
                 )
                 return
-            await cancel_and_wait(older.task)
-        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            await cancel_and_wait(earlier_install.task)
+        completion_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = self._tasks.start(
-            self._run_install(group, node_id, begin, bulk, ended), f"receive group {begin.group_id}"
+            self._run_install(group, node_id, begin, bulk, completion_future),
+            f"receive group {begin.group_id}",
         )
         try:
-            await ended if task is not None else None
+            await completion_future if task is not None else None
         finally:
             # A copy that is already replacing the log must run to completion.
-            current = self._running_installs.get(begin.group_id)
-            if current is None or current.task is not task or not current.is_finishing:
+            running_install = self._running_installs.get(begin.group_id)
+            if (
+                running_install is None
+                or running_install.task is not task
+                or not running_install.is_finishing
+            ):
                 await cancel_and_wait(task)
 
     async def _run_install(
@@ -125,32 +130,32 @@ class InstallReceiver:
         node_id: NodeId,
         begin: InstallBegin,
         bulk: BulkReceiver,
-        ended: asyncio.Future[None],
+        completion_future: asyncio.Future[None],
     ) -> None:
-        incoming = _IncomingInstall(asyncio.current_task())
+        install = _IncomingInstall(asyncio.current_task())
         try:
             if group.group_id in self._running_installs:
                 raise _InstallRejected("another copy is under way")
-            self._running_installs[group.group_id] = incoming
+            self._running_installs[group.group_id] = install
             try:
                 _accept_install(group, node_id, begin)
                 group.is_installing = True
-                await self._receive_copy(group, begin, bulk, incoming)
+                await self._receive_copy(group, begin, bulk, install)
             finally:
-                if not incoming.is_partial_copy_kept:
+                if not install.is_partial_copy_kept:
                     self._end_install(group)
-        except (_InstallRejected, LogCorrupt) as refused:
-            await _try_to_send_progress(bulk, _failure_message(begin, group, str(refused)))
+        except (_InstallRejected, LogCorrupt) as error:
+            await _try_to_send_progress(bulk, _failure_message(begin, group, str(error)))
         except (CallFailed, ReplicationError):
             pass  # The stream broke, or the storage failed and reports that itself.
         finally:
-            if not ended.done():
-                ended.set_result(None)
+            if not completion_future.done():
+                completion_future.set_result(None)
 
     async def _receive_copy(
-        self, group: RaftGroup, begin: InstallBegin, bulk: BulkReceiver, incoming: _IncomingInstall
+        self, group: RaftGroup, begin: InstallBegin, bulk: BulkReceiver, install: _IncomingInstall
     ) -> None:
-        received = 0
+        received_bytes = 0
         snapshot = None
         chunk: InstallChunk | None = None
         if begin.snapshot_bytes is not None:
@@ -159,15 +164,15 @@ class InstallReceiver:
                     f"the snapshot has {begin.snapshot_bytes} bytes: at most "
                     f"{self._settings.install_snapshot_bytes_max} are accepted"
                 )
-            parts: list[bytes] = []
-            while received < begin.snapshot_bytes:
+            snapshot_chunks: list[bytes] = []
+            while received_bytes < begin.snapshot_bytes:
                 chunk = await _receive_chunk(bulk, begin)
                 if not chunk.snapshot:
                     raise _InstallRejected("the snapshot is shorter than its announced size")
-                parts.append(chunk.data)
-                received += len(chunk.data)
-                await bulk.send(_progress_message(begin, group, received))
-            snapshot = b"".join(parts)
+                snapshot_chunks.append(chunk.data)
+                received_bytes += len(chunk.data)
+                await bulk.send(_progress_message(begin, group, received_bytes))
+            snapshot = b"".join(snapshot_chunks)
         installer = await self._suspended_installs.resume_or_discard(
             group, begin
         ) or await group.log.begin_install(
@@ -185,13 +190,15 @@ class InstallReceiver:
                 elif chunk.data:
                     await installer.write(chunk.data)
                 is_writing = False
-                received = received + len(chunk.data)
+                received_bytes = received_bytes + len(chunk.data)
                 if chunk.last:
                     break
-                await bulk.send(_progress_message(begin, group, received, installer.history_end))
+                await bulk.send(
+                    _progress_message(begin, group, received_bytes, installer.history_end)
+                )
             _check_may_replace_log(group, begin)
         except (CallFailed, _InstallInterrupted, asyncio.CancelledError):
-            is_kept = self._install_partial_copy(group, begin, installer, incoming)
+            is_kept = self._install_partial_copy(group, begin, installer, install)
             if not is_kept and (
                 is_writing or not self._suspended_installs.add(group, begin, installer)
             ):
@@ -200,16 +207,16 @@ class InstallReceiver:
         except BaseException:
             await installer.abort()
             raise
-        incoming.is_finishing = True
+        install.is_finishing = True
         await self._replace_log(group, installer)
-        await bulk.send(_progress_message(begin, group, received, done=True))
+        await bulk.send(_progress_message(begin, group, received_bytes, done=True))
 
     def _install_partial_copy(
         self,
         group: RaftGroup,
         begin: InstallBegin,
         installer: LogInstaller,
-        incoming: _IncomingInstall,
+        install: _IncomingInstall,
     ) -> bool:
         """Start replacing the log with the part of an interrupted snapshot install that has arrived.
 
@@ -229,10 +236,10 @@ class InstallReceiver:
             finally:
                 self._end_install(group)
 
-        incoming.is_finishing = incoming.is_partial_copy_kept = True
+        install.is_finishing = install.is_partial_copy_kept = True
         if self._tasks.start(work(), f"keep the copy of group {group.group_id}") is None:
-            incoming.is_finishing = incoming.is_partial_copy_kept = False  # The node is stopping.
-        return incoming.is_partial_copy_kept
+            install.is_finishing = install.is_partial_copy_kept = False  # The node is stopping.
+        return install.is_partial_copy_kept
 
     def _end_install(self, group: RaftGroup) -> None:
         group.is_installing = False
@@ -260,10 +267,10 @@ def _check_may_replace_log(group: RaftGroup, begin: InstallBegin) -> None:
         raise _InstallRejected(f"the replica is in term {group.term}")
     if log.lost:
         raise _InstallRejected(f"replica {group.replica_id} is lost: a new replica must replace it")
-    damaged = log.needs_install or group.core.needs_install
-    if begin.unconfirmed and (damaged or _may_match_leader_beyond_copy(log, begin)):
+    is_damaged = log.needs_install or group.core.needs_install
+    if begin.unconfirmed and (is_damaged or _may_match_leader_beyond_copy(log, begin)):
         raise _InstallRejected("more may be committed than the copy has, and acknowledged here")
-    if damaged:
+    if is_damaged:
         return
     if begin.end < group.commit_end:
         raise _InstallRejected(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
@@ -282,10 +289,10 @@ def _may_install_partial_copy(
     """
     log = group.log
     end = installer.end.end
-    fit = group.failed is None and group.role is Role.FOLLOWER and not log.lost
-    damaged = log.needs_install or group.core.needs_install
-    behind = max(begin.start.end, log.end.end, group.commit_end)
-    return fit and not damaged and end > behind and installer.may_finish
+    is_healthy_follower = group.failed is None and group.role is Role.FOLLOWER and not log.lost
+    is_damaged = log.needs_install or group.core.needs_install
+    end_to_exceed = max(begin.start.end, log.end.end, group.commit_end)
+    return is_healthy_follower and not is_damaged and end > end_to_exceed and installer.may_finish
 
 
 def _may_match_leader_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
@@ -311,7 +318,7 @@ async def _receive_chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChun
 def _progress_message(
     begin: InstallBegin,
     group: RaftGroup,
-    received: int,
+    received_bytes: int,
     history_end: int = 0,
     *,
     done: bool = False,
@@ -321,7 +328,7 @@ def _progress_message(
         group.replica_id,
         begin.install_id,
         group.term,
-        received,
+        received_bytes,
         done=done,
         end=begin.end if done else Position(0),
         history_end=Offset(history_end),

@@ -73,20 +73,24 @@ class InstallSender:
         self._peer_locks: dict[NodeId, asyncio.Lock] = {}
         self._next_warning_at_s: dict[NodeId, float] = {}
 
-    def begin_install(self, group: DrivenReplica, to: ReplicaId) -> None:
-        """Start a task that sends a copy of the group's log to the replica `to`.
+    def begin_install(self, group: DrivenReplica, target_replica: ReplicaId) -> None:
+        """Start a task that sends a copy of the group's log to `target_replica`.
 
         The task reports InstallSucceeded or InstallFailed to the Raft core.
         """
-        self._tasks.start(self._run_install(group, to, group.term), f"copy group {group.group_id}")
+        self._tasks.start(
+            self._run_install(group, target_replica, group.term), f"copy group {group.group_id}"
+        )
 
-    async def _run_install(self, group: DrivenReplica, to: ReplicaId, term: Term) -> None:
-        node_id = group.node_of(to)
+    async def _run_install(
+        self, group: DrivenReplica, target_replica: ReplicaId, term: Term
+    ) -> None:
+        node_id = group.node_of(target_replica)
         if node_id is not None:
             lock = self._peer_locks.setdefault(node_id, asyncio.Lock())
             try:
                 async with lock, self._concurrency_limit:
-                    end = await self._prepare_and_send_copy(group, to, node_id, term)
+                    end = await self._prepare_and_send_copy(group, target_replica, node_id, term)
             except (
                 CallFailed,
                 TimeoutError,
@@ -98,13 +102,13 @@ class InstallSender:
                 self._log_failure(group, node_id, error)
             else:
                 if group.is_leader_in(term):
-                    group.step(InstallSucceeded(to, end))
+                    group.step(InstallSucceeded(target_replica, end))
                 return
         # The core retries as soon as the peer responds, so back off before reporting the failure.
         pause_ms = self._settings.retry_interval_ms * (1 + self._random.random())
         await asyncio.sleep(pause_ms / 1_000)
         if group.is_leader_in(term):
-            group.step(InstallFailed(to))
+            group.step(InstallFailed(target_replica))
 
     def _log_failure(self, group: DrivenReplica, node_id: NodeId, error: Exception) -> None:
         now_s = asyncio.get_running_loop().time()
@@ -116,7 +120,7 @@ class InstallSender:
             )
 
     async def _prepare_and_send_copy(
-        self, group: DrivenReplica, to: ReplicaId, node_id: NodeId, term: Term
+        self, group: DrivenReplica, target_replica: ReplicaId, node_id: NodeId, term: Term
     ) -> LogPosition:
         """Send the group's snapshot, history and log to a follower. Return where the sent log ends."""
         self._check_still_leading(group, term)
@@ -124,7 +128,7 @@ class InstallSender:
         # This comes last, because a log without a history could get one during any later wait.
         history = await group.log.copy_history()
         try:
-            return await self._send_copy(group, to, node_id, term, snapshot, history)
+            return await self._send_copy(group, target_replica, node_id, term, snapshot, history)
         finally:
             if history is not None:
                 history.close()
@@ -132,7 +136,7 @@ class InstallSender:
     async def _send_copy(
         self,
         group: DrivenReplica,
-        to: ReplicaId,
+        target_replica: ReplicaId,
         node_id: NodeId,
         term: Term,
         snapshot: tuple[LogPosition, bytes] | None,
@@ -157,7 +161,7 @@ class InstallSender:
         begin = InstallBegin(
             group_id=group.group_id,
             sender=group.replica_id,
-            to=to,
+            to=target_replica,
             term=term,
             install_id=self._random.getrandbits(63) | 1,
             start=start,
@@ -179,14 +183,14 @@ class InstallSender:
             await self._send_log(copy)
             await copy.wait_done()
         finally:
-            group.install_progress.pop(to, None)
+            group.install_progress.pop(target_replica, None)
             bulk.cancel()
         return LogPosition(end_term, end)
 
     async def _send_snapshot(self, copy: _OutgoingInstall, snapshot: bytes) -> None:
-        size = self._settings.install_chunk_bytes
-        for at in range(0, len(snapshot), size):
-            await copy.send(snapshot[at : at + size], snapshot=True)
+        chunk_bytes = self._settings.install_chunk_bytes
+        for chunk_start in range(0, len(snapshot), chunk_bytes):
+            await copy.send(snapshot[chunk_start : chunk_start + chunk_bytes], snapshot=True)
 
     async def _send_history(self, copy: _OutgoingInstall, history: HistoryCopy) -> None:
         group = copy.group
@@ -205,18 +209,18 @@ class InstallSender:
     async def _send_log(self, copy: _OutgoingInstall) -> None:
         group = copy.group
         begin = copy.begin
-        at = begin.start.end
-        while at < begin.end:
+        position = begin.start.end
+        while position < begin.end:
             self._check_still_leading(group, begin.term)
-            frames = await group.log.read(at, begin.end, self._settings.install_chunk_bytes)
+            frames = await group.log.read(position, begin.end, self._settings.install_chunk_bytes)
             entries, _ = self._codec.split(group.creation, frames)
-            if not entries or entries[0].base != at:
-                raise InvariantViolation(f"group {group.group_id}: nothing to copy at {at}")
-            at = entries[-1].end
+            if not entries or entries[0].base != position:
+                raise InvariantViolation(f"group {group.group_id}: nothing to copy at {position}")
+            position = entries[-1].end
             if not group.membership.is_voter(begin.to):
                 await self._rate_limiter.wait_to_send(len(frames))
-            await copy.send(frames, last=at >= begin.end)
-            group.install_progress[begin.to] = at
+            await copy.send(frames, last=position >= begin.end)
+            group.install_progress[begin.to] = position
         if begin.start.end >= begin.end:
             await copy.send(b"", last=True)
 
@@ -288,8 +292,8 @@ class _OutgoingInstall:
 def membership_at(group: DrivenReplica, offset: Position) -> Membership:
     """Return the Raft group's members as of `offset`, from the last membership entry below it."""
     memberships = group.log.memberships
-    found = memberships[0][1]
-    for at, membership in memberships[1:]:
-        if at < offset:
-            found = membership
-    return found
+    latest_membership = memberships[0][1]
+    for entry_position, membership in memberships[1:]:
+        if entry_position < offset:
+            latest_membership = membership
+    return latest_membership

@@ -32,7 +32,7 @@ _NEVER = float("-inf")
 class LivenessListener(Protocol):
     """Receives the failure detector's findings about each Raft group, such as a silent leader."""
 
-    def handle_leader_claim(self, node_id: NodeId, led: LedGroup) -> Term | None:
+    def handle_leader_claim(self, node_id: NodeId, led_group: LedGroup) -> Term | None:
         """Handle a node's claim to lead a group.
 
         Return None if the local replica follows that leader. Otherwise return the local replica's
@@ -199,39 +199,43 @@ class FailureDetector:
     def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         """Process a peer's heartbeat, and return the response."""
         peer = self._peer(node_id)
-        followed = peer.groups_led_by_peer
-        if followed.boot_id not in {0, heartbeat.boot_id}:
+        peer_led_groups = peer.groups_led_by_peer
+        if peer_led_groups.boot_id not in {0, heartbeat.boot_id}:
             self._drop_peer_leaderships(peer)
-        dropped = [] if followed.matches(heartbeat) else followed.update_from_heartbeat(heartbeat)
-        if dropped is None:
+        dropped_group_ids = (
+            []
+            if peer_led_groups.matches(heartbeat)
+            else peer_led_groups.update_from_heartbeat(heartbeat)
+        )
+        if dropped_group_ids is None:
             return HeartbeatAnswer(self._boot_id, 0)
         self._record_heartbeat(peer)
-        for group_id in dropped:
+        for group_id in dropped_group_ids:
             self._listener.on_leader_stepped_down(group_id)
-        if not followed.refused:
-            return followed.build_response(self._boot_id, ())
+        if not peer_led_groups.refused:
+            return peer_led_groups.build_response(self._boot_id, ())
         refusals: list[LedGroup] = []
-        for led in list(followed.refused.values()):
-            own_term = self._listener.handle_leader_claim(node_id, led)
+        for led_group in list(peer_led_groups.refused.values()):
+            own_term = self._listener.handle_leader_claim(node_id, led_group)
             if own_term is None:
-                followed.follow(led)
+                peer_led_groups.follow(led_group)
             else:
-                refusals.append(LedGroup(led.group_id, own_term))
-        return followed.build_response(self._boot_id, refusals)
+                refusals.append(LedGroup(led_group.group_id, own_term))
+        return peer_led_groups.build_response(self._boot_id, refusals)
 
-    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
+    def on_heartbeat_response(self, node_id: NodeId, response: HeartbeatAnswer) -> None:
         """Process a peer's response to this node's heartbeat."""
         peer = self._peer(node_id)
-        led = peer.groups_led_here
-        if peer.boot_id not in {0, answer.boot_id}:
-            for group_id in led.groups():
+        groups_led_here = peer.groups_led_here
+        if peer.boot_id not in {0, response.boot_id}:
+            for group_id in groups_led_here.groups():
                 self._listener.on_peer_restarted(node_id, group_id)
-        peer.boot_id = answer.boot_id
-        for group_id in led.on_response(answer):
-            refused = led.refused.get(group_id)
-            term = led.term_of(group_id)
-            if refused is not None and term is not None and refused > term:
-                self._listener.on_higher_term_seen(group_id, refused)
+        peer.boot_id = response.boot_id
+        for group_id in groups_led_here.on_response(response):
+            refusal_term = groups_led_here.refused.get(group_id)
+            term = groups_led_here.term_of(group_id)
+            if refusal_term is not None and term is not None and refusal_term > term:
+                self._listener.on_higher_term_seen(group_id, refusal_term)
             else:
                 self._listener.on_live_peers_changed(group_id)
 

@@ -97,13 +97,17 @@ class LostLeadershipReporter:
         if now_ms < self._warning_due_ms:
             return
         # The leader of a deleted group loses its quorum if the followers are removed first.
-        lost = [cause for group_id, cause in self._causes.items() if group_id in groups]
-        if causes := [cause for cause in LeadershipLossCause if cause in lost]:
+        loss_causes = [cause for group_id, cause in self._causes.items() if group_id in groups]
+        if distinct_causes := [cause for cause in LeadershipLossCause if cause in loss_causes]:
             self._last_warning_ms = now_ms
-            reason = "; ".join(map(self._explain_cause, causes))
+            reason = "; ".join(map(self._explain_cause, distinct_causes))
             _LOG.warning(
                 "leaderships_lost",
-                extra={"count": len(lost), "cause": ",".join(causes), "reason": reason},
+                extra={
+                    "count": len(loss_causes),
+                    "cause": ",".join(distinct_causes),
+                    "reason": reason,
+                },
             )
         self._causes = {}
         self._silent_nodes = {}

@@ -111,14 +111,16 @@ class NeighbourMesh:
 
     def live_nodes(self, live_neighbours: Iterable[NodeId]) -> frozenset[NodeId]:
         """Return this node, its live neighbours, and the other nodes that controllers report as live."""
-        live = frozenset([self._node_id, *live_neighbours])
+        directly_live_nodes = frozenset([self._node_id, *live_neighbours])
         if not self.reports.live_nodes:
-            return live
+            return directly_live_nodes
         settled_ms = self._now_ms - CONNECT_TIMEOUTS * self._settings.election_timeout_ms
         monitored_nodes = [
-            each for each, added_ms in self._neighbour_since_ms.items() if added_ms <= settled_ms
+            node_id
+            for node_id, added_ms in self._neighbour_since_ms.items()
+            if added_ms <= settled_ms
         ]
-        return live | self.reports.live_nodes.difference(monitored_nodes)
+        return directly_live_nodes | self.reports.live_nodes.difference(monitored_nodes)
 
     # -- events --------------------------------------------------------------------------------
 
@@ -129,12 +131,12 @@ class NeighbourMesh:
             nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
         else:
             self.forget_group(group_id)
-            nodes = tuple(r.node_id for r in membership.replicas())
+            nodes = tuple(replica.node_id for replica in membership.replicas())
             self._nodes_by_group[group_id] = interned(nodes)
             self._shared_group_counts.update(nodes)
-        before = len(self._neighbour_since_ms)
+        old_neighbour_count = len(self._neighbour_since_ms)
         self.keep_neighbours(nodes)
-        return self.is_large_cluster and len(self._neighbour_since_ms) > before
+        return self.is_large_cluster and len(self._neighbour_since_ms) > old_neighbour_count
 
     def forget_group(self, group_id: GroupId) -> None:
         """Forget the members of a group that no longer runs on this node."""
@@ -165,12 +167,12 @@ class NeighbourMesh:
         """
         self._now_ms += self._settings.heartbeat_interval_ms
         timeout_ms = self._settings.election_timeout_ms
-        others = self._addresses.nodes()
+        other_nodes = self._addresses.nodes()
         recent_ms = self._now_ms - timeout_ms
         is_large = self.is_large_cluster
         is_controller = leads_metadata or self._node_id in self._controllers
         # A controller that has just started, or was cut off, would report live nodes as dead.
-        reaches_half = 2 * (len(live_neighbours) + 1) >= len(others) + 1
+        reaches_half = 2 * (len(live_neighbours) + 1) >= len(other_nodes) + 1
         if not (is_controller and reaches_half and self._all_nodes_accept_reports()):
             self._able_to_report_since_ms = self._now_ms
         self.sends_cluster_reports = is_large and self._able_to_report_since_ms <= recent_ms
@@ -178,7 +180,7 @@ class NeighbourMesh:
         if is_controller or not is_large:
             self._last_majority_report_ms = self._now_ms
             self._relies_on_reports = False
-            self.keep_neighbours(others)
+            self.keep_neighbours(other_nodes)
         else:
             reported_ms = self.reports.last_majority_report_ms(self._controllers)
             self._last_majority_report_ms = max(self._last_majority_report_ms, reported_ms)
@@ -189,29 +191,31 @@ class NeighbourMesh:
         self._set_full_mesh_fallback(self._last_majority_report_ms < recent_ms)
         if self._is_full_mesh_fallback:
             self._add_fallback_neighbours(
-                others
+                other_nodes
             )  # The last reports stand for the nodes that are not reached yet.
         else:
             self.reports.expire(recent_ms)
 
-        known = frozenset(others)
+        other_node_ids = frozenset(other_nodes)
         unneeded_ms = self._now_ms - LINGER_TIMEOUTS * timeout_ms
         for node_id, needed_ms in list(self._last_needed_ms.items()):
-            if needed_ms < unneeded_ms or node_id not in known:
+            if needed_ms < unneeded_ms or node_id not in other_node_ids:
                 del self._last_needed_ms[node_id], self._neighbour_since_ms[node_id]
 
-    def _add_fallback_neighbours(self, others: Sequence[NodeId]) -> None:
+    def _add_fallback_neighbours(self, other_nodes: Sequence[NodeId]) -> None:
         """Start sending heartbeats to a few more nodes, because the controllers' reports are missing.
 
         Each node begins with the ids that follow its own, so that no node is called by all the others
         at once.
         """
-        own = bisect(others, self._node_id)
-        missing = (
-            each for each in (*others[own:], *others[:own]) if each not in self._neighbour_since_ms
+        own_index = bisect(other_nodes, self._node_id)
+        non_neighbours = (
+            node_id
+            for node_id in (*other_nodes[own_index:], *other_nodes[:own_index])
+            if node_id not in self._neighbour_since_ms
         )
         self.keep_neighbours(
-            [*self._neighbour_since_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)]
+            [*self._neighbour_since_ms, *islice(non_neighbours, FALLBACK_NEIGHBOURS_PER_BEAT)]
         )
 
     def _set_full_mesh_fallback(self, is_falling_back: bool) -> None:

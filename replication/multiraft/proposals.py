@@ -33,26 +33,26 @@ class PendingProposals:
 
     def commit(self, end: Position) -> int:
         """Complete the proposals that end at or below `end`, and return their size in bytes."""
-        freed = 0
-        pending = self._pending
-        done = bisect_left(pending, (end + 1,))
-        for _, size_bytes, future in pending[:done]:
-            freed += size_bytes
+        freed_bytes = 0
+        pending_proposals = self._pending
+        committed_count = bisect_left(pending_proposals, (end + 1,))
+        for _, size_bytes, future in pending_proposals[:committed_count]:
+            freed_bytes += size_bytes
             if not future.done():
                 future.set_result(None)
-        del pending[:done]
-        self.uncommitted_bytes -= freed
-        return freed
+        del pending_proposals[:committed_count]
+        self.uncommitted_bytes -= freed_bytes
+        return freed_bytes
 
-    def fail(self, error: Callable[[], Exception]) -> int:
+    def fail(self, make_error: Callable[[], Exception]) -> int:
         """Fail all proposals, and return their total size in bytes."""
-        freed = self.uncommitted_bytes
+        freed_bytes = self.uncommitted_bytes
         self.uncommitted_bytes = 0
-        pending = self._pending
+        pending_proposals = self._pending
         self._pending = []
-        for _, _, future in pending:
-            fail_future(future, error())
-        return freed
+        for _, _, future in pending_proposals:
+            fail_future(future, make_error())
+        return freed_bytes
 
 
 def fail_future(future: asyncio.Future[None] | asyncio.Future[Position], error: Exception) -> None:

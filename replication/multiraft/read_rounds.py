@@ -76,16 +76,16 @@ class ReadIndexRounds:
             fail_future(future, error)
         self._schedule_next_round()
 
-    def fail_all(self, error: Callable[[], Exception]) -> None:
+    def fail_all(self, make_error: Callable[[], Exception]) -> None:
         """Fail all running and waiting reads."""
-        waiting = [
+        round_futures = [
             *self._running_rounds.values(),
             *([self._next_round] if self._next_round is not None else []),
         ]
         self._running_rounds = {}
         self._next_round = None
-        for future in waiting:
-            fail_future(future, error())
+        for future in round_futures:
+            fail_future(future, make_error())
 
     def _schedule_next_round(self) -> None:
         if (

@@ -305,13 +305,13 @@ class ReplicaDriver(ABC):
         message = event.message if isinstance(event, MessageReceived) else None
         if not isinstance(message, AppendEntries) or len(frames) != len(message.entries):
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no AppendEntries")
-        taken = frames[effect.first :]
+        new_frames = frames[effect.first :]
         entries = message.entries[effect.first :]
         self._record_write(effect.write)
-        self.log.append(effect.write, taken, entries)
-        size = sum(map(len, taken))
-        self._unsynced_appends.append((effect.write, size))
-        self.node.budget.add_unsynced_bytes(size)
+        self.log.append(effect.write, new_frames, entries)
+        size_bytes = sum(map(len, new_frames))
+        self._unsynced_appends.append((effect.write, size_bytes))
+        self.node.budget.add_unsynced_bytes(size_bytes)
 
     def on_write_completed(self, write: WriteSequence) -> None:
         """Handle the fsync of this write and all earlier ones, and send the messages that awaited it."""
@@ -323,11 +323,11 @@ class ReplicaDriver(ABC):
             self.node.clock.monotonic_ms(),
             all_durable=write >= self._last_write,
         )
-        received = self._unsynced_appends
-        done = bisect_left(received, (write + 1,))
-        for _, size_bytes in received[:done]:
+        unsynced_appends = self._unsynced_appends
+        synced_count = bisect_left(unsynced_appends, (write + 1,))
+        for _, size_bytes in unsynced_appends[:synced_count]:
             self.node.budget.release_unsynced_bytes(size_bytes)
-        del received[:done]
+        del unsynced_appends[:synced_count]
         self._held_messages.release(write, self.term, self._send_now)
         self.step(WriteCompleted(write))
 
@@ -359,9 +359,9 @@ class ReplicaDriver(ABC):
         A member's message must come from that member's node. A non-member's is accepted from any node,
         which is remembered for the reply.
         """
-        known = self._nodes.get(sender)
-        if known is not None:
-            return known == node_id
+        member_node_id = self._nodes.get(sender)
+        if member_node_id is not None:
+            return member_node_id == node_id
         if self._non_member_nodes.get(sender) != node_id:
             if len(self._non_member_nodes) >= _LEARNED_NODES_MAX:
                 del self._non_member_nodes[next(iter(self._non_member_nodes))]
@@ -450,4 +450,4 @@ class ReplicaDriver(ABC):
 @lru_cache(VALUES_MAX)
 def _node_by_replica(membership: Membership) -> Mapping[ReplicaId, NodeId]:
     """Map each member's replica id to its node. Groups with equal members share the cached result."""
-    return {r.replica_id: r.node_id for r in membership.replicas()}
+    return {replica.replica_id: replica.node_id for replica in membership.replicas()}

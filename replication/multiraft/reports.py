@@ -39,12 +39,12 @@ class ClusterReportWriter:
         self._live_nodes_hash = 0
         self._leader_changes_budget = 0
 
-    def begin_heartbeat_interval(self, live: Iterable[NodeId]) -> None:
+    def begin_heartbeat_interval(self, live_nodes: Iterable[NodeId]) -> None:
         """Set the live nodes to report during the next heartbeat interval, and renew the size budget."""
         self._leader_changes_budget = LEADERS_PER_BEAT
-        if (ordered := tuple(sorted(live))) != self._live:
-            self._live = ordered
-            digest = blake2b(repr(ordered).encode(), digest_size=8).digest()
+        if (sorted_nodes := tuple(sorted(live_nodes))) != self._live:
+            self._live = sorted_nodes
+            digest = blake2b(repr(sorted_nodes).encode(), digest_size=8).digest()
             self._live_nodes_hash = int.from_bytes(digest, "little")
 
     def build_report(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
@@ -54,12 +54,19 @@ class ClusterReportWriter:
         """
         if cursor is None or cursor.boot_id != self._boot_id:
             cursor = ReportCursor(self._boot_id, 0, 0)
-        allowed = LEADERS_PER_REPORT if self._leader_changes_budget > 0 else LEADERS_OVER_BUDGET
-        leaders, end = self._directory.read_leader_changes(cursor.leaders_end, allowed)
-        self._leader_changes_budget -= len(leaders) // FEED_ENTRY.size
-        live = () if cursor.live_hash == self._live_nodes_hash else self._live
+        max_leader_changes = (
+            LEADERS_PER_REPORT if self._leader_changes_budget > 0 else LEADERS_OVER_BUDGET
+        )
+        leader_changes, end = self._directory.read_leader_changes(
+            cursor.leaders_end, max_leader_changes
+        )
+        self._leader_changes_budget -= len(leader_changes) // FEED_ENTRY.size
+        live_nodes = () if cursor.live_hash == self._live_nodes_hash else self._live
         return ClusterReport(
-            ReportCursor(self._boot_id, self._live_nodes_hash, end), live, leaders, time_ms
+            ReportCursor(self._boot_id, self._live_nodes_hash, end),
+            live_nodes,
+            leader_changes,
+            time_ms,
         )
 
 
@@ -112,13 +119,13 @@ class ClusterReportReader:
 
         That is the arrival time of the oldest report in the most recent majority.
         """
-        times = [
-            self._report_by_controller[each].reported_ms
-            for each in controllers
-            if each in self._report_by_controller
+        report_times_ms = [
+            self._report_by_controller[controller].reported_ms
+            for controller in controllers
+            if controller in self._report_by_controller
         ]
         majority = len(controllers) // 2 + 1
-        return sorted(times)[-majority] if len(times) >= majority else _NEVER
+        return sorted(report_times_ms)[-majority] if len(report_times_ms) >= majority else _NEVER
 
     def expire(self, before_ms: float) -> None:
         """Forget the lists of live nodes from controllers that have not reported since `before_ms`."""

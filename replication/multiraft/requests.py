@@ -96,17 +96,17 @@ class PendingGroupRequests:
 
     def complete_leadership_waiters(self) -> None:
         """Complete the futures that wait for this replica to become an established leader."""
-        waiting = self._leadership_waiters
+        waiters = self._leadership_waiters
         self._leadership_waiters = []
-        for future in waiting:
+        for future in waiters:
             if not future.done():
                 future.set_result(None)
 
     def fail_leadership_waiters(self, error: Exception) -> None:
         """Fail the futures that wait for this replica to become leader, because it has stopped."""
-        waiting = self._leadership_waiters
+        waiters = self._leadership_waiters
         self._leadership_waiters = []
-        for future in waiting:
+        for future in waiters:
             fail_future(future, error)
 
     # -- log start -----------------------------------------------------------------------------
@@ -119,24 +119,24 @@ class PendingGroupRequests:
 
     def on_log_start_committed(self, start: Position) -> None:
         """Complete the pending requests to trim the log that this committed `start` satisfies."""
-        waiting = self._log_start_waiters
+        waiters = self._log_start_waiters
         self._log_start_waiters = []
-        for wanted, future in waiting:
-            if wanted > start:
-                self._log_start_waiters.append((wanted, future))
+        for requested_start, future in waiters:
+            if requested_start > start:
+                self._log_start_waiters.append((requested_start, future))
             elif not future.done():
                 future.set_result(None)
 
-    def fail(self, error: Callable[[], Exception]) -> None:
+    def fail(self, make_error: Callable[[], Exception]) -> None:
         """Fail the pending membership change and log trims, because this replica no longer leads.
 
         A pending leadership transfer is left alone, because it may still succeed.
         """
-        self.fail_membership_change(error())
-        waiting = self._log_start_waiters
+        self.fail_membership_change(make_error())
+        waiters = self._log_start_waiters
         self._log_start_waiters = []
-        for _, future in waiting:
-            fail_future(future, error())
+        for _, future in waiters:
+            fail_future(future, make_error())
 
 
 def _new_future() -> asyncio.Future[None]:

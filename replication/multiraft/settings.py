@@ -99,9 +99,9 @@ class ReplicationSettings:
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            low, high = _RANGES[field.name]
-            if not low <= value <= high:
-                raise SettingOutOfRange(field.name, value, low, high)
+            minimum, maximum = _RANGES[field.name]
+            if not minimum <= value <= maximum:
+                raise SettingOutOfRange(field.name, value, minimum, maximum)
         if self.heartbeat_interval_ms > self.election_timeout_ms / 3:
             raise SettingOutOfRange(
                 "heartbeat_interval_ms",

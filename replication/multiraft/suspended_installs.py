@@ -36,9 +36,17 @@ class _SuspendedInstall:
     task: asyncio.Task[None] | None = None
 
     def is_continued_by(self, group: RaftGroup, begin: InstallBegin) -> bool:
-        own = self.begin
-        attempt = replace(begin, install_id=own.install_id, term=own.term, end=own.end)
-        return group is self.group and replace(attempt, unconfirmed=own.unconfirmed) == own
+        original_begin = self.begin
+        attempt = replace(
+            begin,
+            install_id=original_begin.install_id,
+            term=original_begin.term,
+            end=original_begin.end,
+        )
+        return (
+            group is self.group
+            and replace(attempt, unconfirmed=original_begin.unconfirmed) == original_begin
+        )
 
     async def delete(self) -> None:
         installer = self.installer
@@ -65,39 +73,45 @@ class SuspendedInstalls:
         """
         if not installer.history_end or installer.end != begin.start or begin.snapshot_bytes:
             return False
-        suspended = _SuspendedInstall(group, begin, installer)
-        name = f"keep a part of the history of group {group.group_id}"
-        suspended.task = self._tasks.start(self._keep_until_expired(suspended), name)
-        if suspended.task is not None:
-            self._install_by_group[group.group_id] = suspended
-        return suspended.task is not None
+        suspended_install = _SuspendedInstall(group, begin, installer)
+        task_name = f"keep a part of the history of group {group.group_id}"
+        suspended_install.task = self._tasks.start(
+            self._keep_until_expired(suspended_install), task_name
+        )
+        if suspended_install.task is not None:
+            self._install_by_group[group.group_id] = suspended_install
+        return suspended_install.task is not None
 
     async def resume_or_discard(self, group: RaftGroup, begin: InstallBegin) -> LogInstaller | None:
         """Return the installer of the group's interrupted install, if the new attempt can continue it.
 
         Otherwise delete the files of the interrupted install, if any, and return None.
         """
-        if (suspended := self._install_by_group.get(group.group_id)) is None:
+        if (suspended_install := self._install_by_group.get(group.group_id)) is None:
             return None
-        installer = suspended.installer if suspended.is_continued_by(group, begin) else None
-        if installer and suspended.task:
-            suspended.installer = None
-            suspended.task.cancel()
+        installer = (
+            suspended_install.installer if suspended_install.is_continued_by(group, begin) else None
+        )
+        if installer and suspended_install.task:
+            suspended_install.installer = None
+            suspended_install.task.cancel()
         else:
-            await cancel_and_wait(suspended.task)
-            await suspended.delete()  # A task that is cancelled before its first step does nothing.
+            await cancel_and_wait(suspended_install.task)
+            await (
+                suspended_install.delete()
+            )  # A task that is cancelled before its first step does nothing.
         self._install_by_group.pop(group.group_id, None)
         return installer
 
-    async def _keep_until_expired(self, suspended: _SuspendedInstall) -> None:
-        group = suspended.group
-        log_end = suspended.group.log.end
+    async def _keep_until_expired(self, suspended_install: _SuspendedInstall) -> None:
+        group = suspended_install.group
+        log_end = suspended_install.group.log.end
         try:
             for _ in range(int(KEEP_SUSPENDED_S / CHECK_INTERVAL_S)):
                 await asyncio.sleep(CHECK_INTERVAL_S)
                 if group.failed is not None or group.log.end != log_end:
                     break
         finally:
-            await suspended.delete()
-            if self._install_by_group.get(group.group_id) is suspended:
+            await suspended_install.delete()
+            if self._install_by_group.get(group.group_id) is suspended_install:
                 del self._install_by_group[group.group_id]

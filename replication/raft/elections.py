@@ -50,10 +50,12 @@ def may_campaign(state: RaftReplicaState) -> bool:
     alone has the entry that removes it, no other replica can be elected (Raft thesis section 4.2.2).
     """
     memberships = state.memberships
-    own = state.replica_id
+    own_replica_id = state.replica_id
     if state.needs_install or has_missed_forced_recovery(state):
         return False
-    return memberships.current.is_voter(own) or memberships.before_current.is_voter(own)
+    return memberships.current.is_voter(own_replica_id) or memberships.before_current.is_voter(
+        own_replica_id
+    )
 
 
 def request_pre_votes(state: RaftReplicaState) -> Campaign:
@@ -88,8 +90,8 @@ def campaign_among_survivors(state: RaftReplicaState) -> Campaign:
     survivors is durable.
     """
     state.change_role(Role.CANDIDATE, None)
-    written = state.writes.write_covering(state.terms.end.end)
-    campaign = Campaign(state.term, pre_vote=False, own_write=written)
+    membership_write = state.writes.write_covering(state.terms.end.end)
+    campaign = Campaign(state.term, pre_vote=False, own_write=membership_write)
     _send_vote_requests(state, campaign, transfer=False)
     return campaign
 
@@ -123,24 +125,26 @@ def answer_pre_vote(state: RaftReplicaState, request: VoteRequest, *, leader_liv
 
     The replica's term and vote do not change.
     """
-    granted = request.term > state.term and not leader_live and log_is_up_to_date(state, request)
-    term = request.term if granted else state.term
-    response = VoteResponse(state.replica_id, request.sender, term, granted, pre_vote=True)
-    state.send(response, NO_WRITE if granted else state.hard_state_write)
+    is_granted = request.term > state.term and not leader_live and log_is_up_to_date(state, request)
+    term = request.term if is_granted else state.term
+    response = VoteResponse(state.replica_id, request.sender, term, is_granted, pre_vote=True)
+    state.send(response, NO_WRITE if is_granted else state.hard_state_write)
 
 
 def answer_vote(state: RaftReplicaState, request: VoteRequest) -> None:
     """Grant or deny a vote. The caller must already have adopted the request's term if it is
     higher.
     """
-    granted = (
+    is_granted = (
         request.term == state.term
         and (state.vote == request.sender or (state.vote is None and state.leader is None))
         and log_is_up_to_date(state, request)
     )
-    if granted and state.vote is None:
+    if is_granted and state.vote is None:
         state.persist_hard_state(state.term, request.sender)
-    response = VoteResponse(state.replica_id, request.sender, state.term, granted, pre_vote=False)
+    response = VoteResponse(
+        state.replica_id, request.sender, state.term, is_granted, pre_vote=False
+    )
     state.send(response, state.hard_state_write)
 
 

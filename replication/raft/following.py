@@ -30,15 +30,15 @@ def receive_entries(state: RaftReplicaState, message: AppendEntries) -> None:
     previous = message.previous
     end = terms.end
     entries = message.entries
-    other_recovery_epoch = recovery_epoch_of(end.term) < recovery_epoch_of(message.term)
-    if other_recovery_epoch and not _can_keep_log_after_recovery(state, message):
+    is_new_recovery_epoch = recovery_epoch_of(end.term) < recovery_epoch_of(message.term)
+    if is_new_recovery_epoch and not _can_keep_log_after_recovery(state, message):
         state.needs_install = True
         _reject_append(state, message, terms.start)
         return
     if previous.end == end.end and previous.term == end.term:
-        first = 0
+        first_new_index = 0
     elif previous.end < state.commit_end or terms.has_matching_entry(previous):
-        first = _skip_known_entries(state, entries)
+        first_new_index = _skip_known_entries(state, entries)
     else:
         hint = terms.last_possible_match(previous)
         if hint is None or hint.end < state.commit_end:
@@ -51,15 +51,16 @@ def receive_entries(state: RaftReplicaState, message: AppendEntries) -> None:
         _reject_append(state, message, hint)
         return
     match_end = entries[-1].end if entries else previous.end
-    if not other_recovery_epoch:
+    if not is_new_recovery_epoch:
         match_end = max(match_end, state.commit_end)
-    if first < len(entries):
-        _append_new_entries(state, entries, first)
+    if first_new_index < len(entries):
+        _append_new_entries(state, entries, first_new_index)
     writes = state.writes
     # Writes become durable in order, so the later of the two covers both.
-    after = max(writes.write_covering(match_end), state.hard_state_write)
+    required_write = max(writes.write_covering(match_end), state.hard_state_write)
     state.send(
-        AppendEntriesResponse(state.replica_id, message.sender, state.term, True, match_end), after
+        AppendEntriesResponse(state.replica_id, message.sender, state.term, True, match_end),
+        required_write,
     )
     commit_end = min(message.commit_end, match_end)
     if commit_end > state.commit_end:
@@ -116,28 +117,28 @@ def _skip_known_entries(state: RaftReplicaState, entries: tuple[EntryMeta, ...])
 
 
 def _append_new_entries(
-    state: RaftReplicaState, entries: tuple[EntryMeta, ...], first: int
+    state: RaftReplicaState, entries: tuple[EntryMeta, ...], first_new_index: int
 ) -> None:
     terms = state.terms
     invariant(
-        entries[first].base == terms.end.end,
+        entries[first_new_index].base == terms.end.end,
         "entries do not connect to the log",
-        entry=entries[first],
+        entry=entries[first_new_index],
         end=terms.end,
     )
-    term = entries[first].term
-    controls = False
-    for index in range(first, len(entries)):
+    term = entries[first_new_index].term
+    has_control_entries = False
+    for index in range(first_new_index, len(entries)):
         entry = entries[index]
         if entry.term != term:
             terms.append(term, entry.base)
             term = entry.term
-        controls = controls or entry.control
-    last = entries[-1].end
-    terms.append(term, last)
-    state.effects.append(AppendReceived(state.writes.append(last), first))
-    if controls:
-        for entry in entries[first:]:
+        has_control_entries = has_control_entries or entry.control
+    new_end = entries[-1].end
+    terms.append(term, new_end)
+    state.effects.append(AppendReceived(state.writes.append(new_end), first_new_index))
+    if has_control_entries:
+        for entry in entries[first_new_index:]:
             if entry.membership is not None:
                 state.apply_membership(entry.base, entry.membership)
             if entry.log_start is not None:

@@ -82,10 +82,10 @@ class RaftLeadership:
         flow = self.flow
         flow.set_members(membership, next_position)
         self._voters = tuple(
-            flow.find_peer(v.replica_id) or self.own_progress for v in membership.voters
+            flow.find_peer(voter.replica_id) or self.own_progress for voter in membership.voters
         )
         self._old_voters = tuple(
-            flow.find_peer(v.replica_id) or self.own_progress for v in membership.old_voters
+            flow.find_peer(voter.replica_id) or self.own_progress for voter in membership.old_voters
         )
 
     def append_no_op(self) -> None:
@@ -143,7 +143,7 @@ class RaftLeadership:
         """
         state = self._state
         end = joint_majority_end(
-            [p.match for p in self._voters], [p.match for p in self._old_voters]
+            [voter.match for voter in self._voters], [voter.match for voter in self._old_voters]
         )
         if end <= state.commit_end or end <= self.first_position:
             return
@@ -181,10 +181,14 @@ class RaftLeadership:
         """
         self.must_step_down = True
         self.flow.send_commit_position(stepping_down=True)
-        ready = [p for p in self._voters if p is not self.own_progress and p.state is REPLICATE]
-        if ready:
-            best = max(ready, key=lambda p: (p.match, -p.replica_id))
-            self._send_timeout_now(best.replica_id)
+        replicating_voters = [
+            voter
+            for voter in self._voters
+            if voter is not self.own_progress and voter.state is REPLICATE
+        ]
+        if replicating_voters:
+            successor = max(replicating_voters, key=lambda voter: (voter.match, -voter.replica_id))
+            self._send_timeout_now(successor.replica_id)
 
     # Members ----------------------------------------------------------------------------------
 
@@ -205,25 +209,29 @@ class RaftLeadership:
             return "another change is under way"
         if self.transfer_target is not None:
             return f"leadership is being handed over to replica {self.transfer_target}"
-        following = [p.replica_id for p in self.flow.peers if p.state is REPLICATE]
-        return change_refusal_reason(memberships.current, target, following)
+        replicating_ids = [peer.replica_id for peer in self.flow.peers if peer.state is REPLICATE]
+        return change_refusal_reason(memberships.current, target, replicating_ids)
 
     def _append_membership(self, membership: Membership) -> None:
-        before = self._state.terms.end
+        previous_end = self._state.terms.end
         self._state.append_control(membership)
-        self._update_members(before)
+        self._update_members(previous_end)
         if self.transfer_target is not None and not membership.is_voter(self.transfer_target):
             self.abort_transfer()
         self.flow.send_new_entries()
 
     # Leadership transfer (section 3.10) -------------------------------------------------------
 
-    def begin_transfer(self, to: ReplicaId) -> None:
+    def begin_transfer(self, target_replica: ReplicaId) -> None:
         """Stop accepting proposals, and transfer leadership once the target has the whole log."""
-        peer = self.flow.find_peer(to)
-        if peer is None or not any(p is peer for p in self._voters) or to == self.transfer_target:
+        peer = self.flow.find_peer(target_replica)
+        if (
+            peer is None
+            or not any(voter is peer for voter in self._voters)
+            or target_replica == self.transfer_target
+        ):
             return
-        self.transfer_target = to
+        self.transfer_target = target_replica
         self._timeout_now_sent = False
         self._hand_over_if_ready(peer)
 
@@ -243,8 +251,8 @@ class RaftLeadership:
             self._timeout_now_sent = True
             self._send_timeout_now(peer.replica_id)
 
-    def _send_timeout_now(self, to: ReplicaId) -> None:
-        self._state.send(TimeoutNow(self._state.replica_id, to, self._state.term))
+    def _send_timeout_now(self, target_replica: ReplicaId) -> None:
+        self._state.send(TimeoutNow(self._state.replica_id, target_replica, self._state.term))
 
     # Reads (section 6.4) ----------------------------------------------------------------------
 
@@ -264,10 +272,10 @@ class RaftLeadership:
         for peer in self.flow.peers:
             self._send_leadership_probe(peer.replica_id, context)
 
-    def _send_leadership_probe(self, to: ReplicaId, context: int) -> None:
+    def _send_leadership_probe(self, target_replica: ReplicaId, context: int) -> None:
         state = self._state
-        if state.memberships.current.is_voter(to):
-            state.send(LeadershipProbe(state.replica_id, to, state.term, context))
+        if state.memberships.current.is_voter(target_replica):
+            state.send(LeadershipProbe(state.replica_id, target_replica, state.term, context))
 
     def _refuse_read(self, context: int | None) -> None:
         if context is not None:
@@ -293,12 +301,12 @@ class RaftLeadership:
         state = self._state
         return has_quorum(state.memberships.current, state.live_peers | {state.replica_id})
 
-    def probe_newly_live_peers(self, before: frozenset[ReplicaId]) -> None:
+    def probe_newly_live_peers(self, previous_live_peers: frozenset[ReplicaId]) -> None:
         """Probe the peers that are live again, because messages to them may have been lost."""
-        live = self._state.live_peers
+        live_peers = self._state.live_peers
         newest_read = self._pending_reads.newest
         for peer in self.flow.peers:
-            if peer.replica_id in live and peer.replica_id not in before:
+            if peer.replica_id in live_peers and peer.replica_id not in previous_live_peers:
                 self.flow.on_messages_lost(peer, driver_forgot=False)
                 if newest_read is not None:
                     self._send_leadership_probe(peer.replica_id, newest_read)

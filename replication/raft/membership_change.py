@@ -15,48 +15,51 @@ from replication.types import Membership, Position, ReplicaId
 
 
 def change_refusal_reason(
-    current: Membership, target: Membership, following: Container[ReplicaId]
+    current_membership: Membership, target: Membership, replicating_ids: Container[ReplicaId]
 ) -> str | None:
     """Return why the change is not allowed, or None if it is allowed.
 
     Args:
-        current: The current configuration, which is committed.
+        current_membership: The current configuration, which is committed.
         target: The requested configuration. Its `old_voters` must be empty.
-        following: The replicas that are replicating the leader's log.
+        replicating_ids: The replicas that are replicating the leader's log.
     """
     if target.old_voters:
         return "the target names old voters"
     if not target.voters:
         return "the target has no voters"
-    if target.version < current.version:
-        return f"version {current.version} is in force, {target.version} is older"
-    for what, members in (("voters", target.voters), ("learners", target.learners)):
-        ids = [member.replica_id for member in members]
-        if ids != sorted(set(ids)):
-            return f"the target's {what} are not sorted, or contain a duplicate: {ids}"
+    if target.version < current_membership.version:
+        return f"version {current_membership.version} is in force, {target.version} is older"
+    for role_name, members in (("voters", target.voters), ("learners", target.learners)):
+        replica_ids = [member.replica_id for member in members]
+        if replica_ids != sorted(set(replica_ids)):
+            return f"the target's {role_name} are not sorted, or contain a duplicate: {replica_ids}"
     for learner in target.learners:
         if any(voter.replica_id == learner.replica_id for voter in target.voters):
             return f"replica {learner.replica_id} is both a voter and a learner"
     for member in (*target.voters, *target.learners):
-        known = current.find(member.replica_id)
-        if known is not None and known != member:
-            return f"replica {member.replica_id} is {known}, not {member}: ids are never reused"
+        existing_member = current_membership.find(member.replica_id)
+        if existing_member is not None and existing_member != member:
+            return f"replica {member.replica_id} is {existing_member}, not {member}: ids are never reused"
     for voter in target.voters:
-        if not current.is_voter(voter.replica_id) and voter.replica_id not in following:
+        if (
+            not current_membership.is_voter(voter.replica_id)
+            and voter.replica_id not in replicating_ids
+        ):
             return f"replica {voter.replica_id} must be a learner that follows the log first"
-    if target == current:
+    if target == current_membership:
         return "the target is in force"
     return None
 
 
-def first_step_towards_membership(current: Membership, target: Membership) -> Membership:
-    """Return the first configuration to append on the way from `current` to `target`.
+def first_step_towards_membership(current_membership: Membership, target: Membership) -> Membership:
+    """Return the first configuration to append on the way from `current_membership` to `target`.
 
     That is a joint configuration of both if the voters change, and otherwise `target` itself.
     """
-    if target.voters == current.voters:
+    if target.voters == current_membership.voters:
         return target
-    return Membership(target.voters, current.voters, target.learners, target.version)
+    return Membership(target.voters, current_membership.voters, target.learners, target.version)
 
 
 def leave_joint_consensus(joint: Membership) -> Membership:
@@ -97,19 +100,19 @@ class MembershipHistory:
 
     def truncate(self, cut: Position) -> bool:
         """Forget the configurations from the log position `cut` on. Return whether there were any."""
-        before = len(self._history)
+        previous_length = len(self._history)
         while len(self._history) > 1 and self._history[-1][0] >= cut:
             self._history.pop()
         self.current = self._history[-1][1]
-        return len(self._history) < before
+        return len(self._history) < previous_length
 
     def commit(self, end: Position) -> bool:
         """Note that the log is committed below `end`. Return whether a new configuration is committed."""
         history = self._history
-        before = len(history)
+        previous_length = len(history)
         while len(history) > 1 and history[1][0] < end:
             del history[0]
-        return len(history) < before
+        return len(history) < previous_length
 
     @property
     def committed(self) -> Membership:

@@ -52,15 +52,15 @@ class PendingWrites:
 
         When earlier appends complete, they then count as durable only up to `cut`.
         """
-        pending = self._pending_appends
-        lowered: WriteSequence | None = None
-        while pending and pending[-1][1] >= cut:
+        pending_appends = self._pending_appends
+        earliest_cut_write: WriteSequence | None = None
+        while pending_appends and pending_appends[-1][1] >= cut:
             # The earliest of these writes already makes all of [.., cut) durable.
-            lowered = pending.pop()[0]
+            earliest_cut_write = pending_appends.pop()[0]
         if self.durable_end > cut:
             self.durable_end = cut
-        elif lowered is not None and self.durable_end < cut:
-            pending.append((lowered, cut))
+        elif earliest_cut_write is not None and self.durable_end < cut:
+            pending_appends.append((earliest_cut_write, cut))
         return self.next_write_number()
 
     def complete(self, write: WriteSequence) -> bool:
@@ -74,12 +74,12 @@ class PendingWrites:
         if write <= self.durable_write:
             return False
         self.durable_write = write
-        pending = self._pending_appends
-        done = bisect_left(pending, (write + 1,))
-        if done:
-            self.durable_end = pending[done - 1][1]
-            del pending[:done]
-        return done > 0
+        pending_appends = self._pending_appends
+        completed_count = bisect_left(pending_appends, (write + 1,))
+        if completed_count:
+            self.durable_end = pending_appends[completed_count - 1][1]
+            del pending_appends[:completed_count]
+        return completed_count > 0
 
     def write_covering(self, end: Position) -> WriteSequence:
         """Return the number of the first write after which the log is durable up to `end`.
@@ -88,13 +88,13 @@ class PendingWrites:
         """
         if end <= self.durable_end:
             return NO_WRITE
-        found = NO_WRITE
-        for write, reached in reversed(self._pending_appends):
-            if reached < end:
+        covering_write = NO_WRITE
+        for write, write_end in reversed(self._pending_appends):
+            if write_end < end:
                 break
-            found = write
-        invariant(found, "nothing pending covers an end of the log", end=end)
-        return found
+            covering_write = write
+        invariant(covering_write, "nothing pending covers an end of the log", end=end)
+        return covering_write
 
     def write_if_pending(self, write: WriteSequence) -> WriteSequence:
         """Return `write` if it is not durable yet, and 0 otherwise."""

@@ -70,10 +70,10 @@ class PeerProgress:
         self._inflight: list[tuple[Position, int]] = []
         self.inflight_bytes = 0
 
-    def record_sent(self, last: LogPosition, size_bytes: int) -> None:
-        """Record that the entries up to `last` were sent to the peer, and are not acknowledged yet."""
-        self.next = last
-        self._inflight.append((last.end, size_bytes))
+    def record_sent(self, sent_end: LogPosition, size_bytes: int) -> None:
+        """Record that the entries up to `sent_end` were sent to the peer, and are not acknowledged yet."""
+        self.next = sent_end
+        self._inflight.append((sent_end.end, size_bytes))
         self.inflight_bytes += size_bytes
 
     def acknowledge(self, match: Position) -> bool:
@@ -84,10 +84,10 @@ class PeerProgress:
             return False
         self.match = match
         inflight = self._inflight
-        done = bisect_left(inflight, (match + 1,))
-        for _, size_bytes in inflight[:done]:
+        acknowledged_count = bisect_left(inflight, (match + 1,))
+        for _, size_bytes in inflight[:acknowledged_count]:
             self.inflight_bytes -= size_bytes
-        del inflight[:done]
+        del inflight[:acknowledged_count]
         return True
 
     def become_probe(self, position: LogPosition) -> None:

@@ -28,12 +28,12 @@ def joint_majority_end(ends: list[Position], old_ends: list[Position]) -> Positi
     return min(end, end_reached_by_majority(old_ends)) if old_ends else end
 
 
-def has_quorum(membership: Membership, agreeing: Container[int]) -> bool:
-    """Return whether the replica ids in `agreeing` include a majority of each configuration."""
-    return _has_majority(membership.voters, agreeing) and (
-        not membership.old_voters or _has_majority(membership.old_voters, agreeing)
+def has_quorum(membership: Membership, agreeing_replica_ids: Container[int]) -> bool:
+    """Return whether the replica ids in `agreeing_replica_ids` include a majority of each configuration."""
+    return _has_majority(membership.voters, agreeing_replica_ids) and (
+        not membership.old_voters or _has_majority(membership.old_voters, agreeing_replica_ids)
     )
 
 
-def _has_majority(voters: tuple[Replica, ...], agreeing: Container[int]) -> bool:
-    return 2 * sum(voter.replica_id in agreeing for voter in voters) > len(voters)
+def _has_majority(voters: tuple[Replica, ...], agreeing_replica_ids: Container[int]) -> bool:
+    return 2 * sum(voter.replica_id in agreeing_replica_ids for voter in voters) > len(voters)

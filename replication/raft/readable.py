@@ -136,7 +136,10 @@ class ReadableReplica:
         leadership = self._leadership
         if leadership is None:
             return {}
-        every = [*leadership.flow.peers]
+        member_progress = [*leadership.flow.peers]
         if self.membership.find(self.replica_id) is not None:
-            every.append(leadership.own_progress)
-        return {p.replica_id: p.match for p in sorted(every, key=lambda p: p.replica_id)}
+            member_progress.append(leadership.own_progress)
+        return {
+            progress.replica_id: progress.match
+            for progress in sorted(member_progress, key=lambda progress: progress.replica_id)
+        }

@@ -48,15 +48,15 @@ class PendingReads:
 
         If an older read was dropped to make room, return that read's context.
         """
-        evicted = self._evict_if_full(context)
+        evicted_context = self._evict_if_full(context)
         self._awaiting_first_commit[context] = None
-        return evicted
+        return evicted_context
 
     def take_deferred_reads(self) -> tuple[int, ...]:
         """Remove the reads that waited for the leader's first commit, and return them oldest first."""
-        parked = tuple(self._awaiting_first_commit)
+        deferred_contexts = tuple(self._awaiting_first_commit)
         self._awaiting_first_commit = {}
-        return parked
+        return deferred_contexts
 
     def begin(self, context: int, commit_end: Position) -> int | None:
         """Hold the read `context` until a majority confirms that this replica still leads.
@@ -64,12 +64,12 @@ class PendingReads:
         If there is no room, the oldest read is dropped and its context is returned. That read's
         requests for confirmation are the most likely to have been lost.
         """
-        evicted = self._evict_if_full(context)
+        evicted_context = self._evict_if_full(context)
         self._awaiting_confirmation[context] = _PendingRead(commit_end)
-        return evicted
+        return evicted_context
 
     def record_confirmation(
-        self, sender: ReplicaId, context: int, own: ReplicaId, membership: Membership
+        self, sender: ReplicaId, context: int, own_replica_id: ReplicaId, membership: Membership
     ) -> list[tuple[int, Position]]:
         """Record that a voter has confirmed the leader for the read `context`.
 
@@ -80,22 +80,24 @@ class PendingReads:
         if read is None:
             return []
         read.confirmed_by[sender] = None
-        read.confirmed_by[own] = None
+        read.confirmed_by[own_replica_id] = None
         if not has_quorum(membership, read.confirmed_by):
             return []
-        ready: list[tuple[int, Position]] = []
-        for earlier in tuple(self._awaiting_confirmation):
-            ready.append((earlier, self._awaiting_confirmation.pop(earlier).commit_end))
-            if earlier == context:
+        confirmed_reads: list[tuple[int, Position]] = []
+        for pending_context in tuple(self._awaiting_confirmation):
+            confirmed_reads.append(
+                (pending_context, self._awaiting_confirmation.pop(pending_context).commit_end)
+            )
+            if pending_context == context:
                 break
-        return ready
+        return confirmed_reads
 
     def drain(self) -> tuple[int, ...]:
         """Remove all waiting reads, and return their contexts (identifying numbers), oldest first."""
-        every = (*self._awaiting_confirmation, *self._awaiting_first_commit)
+        contexts = (*self._awaiting_confirmation, *self._awaiting_first_commit)
         self._awaiting_confirmation = {}
         self._awaiting_first_commit = {}
-        return every
+        return contexts
 
     def _evict_if_full(self, context: int) -> int | None:
         invariant(
@@ -107,9 +109,9 @@ class PendingReads:
         if len(self._awaiting_first_commit) + len(self._awaiting_confirmation) < self._limit:
             return None
         if self._awaiting_confirmation:
-            evicted = next(iter(self._awaiting_confirmation))
-            del self._awaiting_confirmation[evicted]
+            evicted_context = next(iter(self._awaiting_confirmation))
+            del self._awaiting_confirmation[evicted_context]
         else:
-            evicted = next(iter(self._awaiting_first_commit))
-            del self._awaiting_first_commit[evicted]
-        return evicted
+            evicted_context = next(iter(self._awaiting_first_commit))
+            del self._awaiting_first_commit[evicted_context]
+        return evicted_context

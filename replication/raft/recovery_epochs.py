@@ -98,5 +98,8 @@ def forced_recovery_refusal(state: RaftReplicaState, survivors: Sequence[Replica
 def surviving_membership(state: RaftReplicaState, survivors: Sequence[ReplicaId]) -> Membership:
     """Return the configuration in which the survivors are the voters and the only members."""
     membership = state.memberships.current
-    found = (membership.find(survivor) for survivor in sorted(set(survivors)))
-    return Membership(tuple(r for r in found if r is not None), version=membership.version)
+    surviving_replicas = (membership.find(survivor) for survivor in sorted(set(survivors)))
+    return Membership(
+        tuple(replica for replica in surviving_replicas if replica is not None),
+        version=membership.version,
+    )

@@ -231,7 +231,7 @@ class RaftReplica(ReadableReplica):
             self._become_follower(event.term, None)
 
     def _on_live_peers_changed(self, event: LivePeersChanged) -> None:
-        before = self._state.live_peers
+        previous_live_peers = self._state.live_peers
         self._state.live_peers = event.live
         leadership = self._leadership
         if leadership is None:
@@ -239,14 +239,14 @@ class RaftReplica(ReadableReplica):
         if not leadership.has_live_quorum():
             self._become_follower(self._state.term, None)
             return
-        leadership.probe_newly_live_peers(before)
+        leadership.probe_newly_live_peers(previous_live_peers)
 
     def _on_write_completed(self, event: WriteCompleted) -> None:
-        moved = self._state.writes.complete(event.write)
+        has_durable_end_moved = self._state.writes.complete(event.write)
         leadership = self._leadership
         campaign = self._campaign
         if leadership is not None:
-            if moved:
+            if has_durable_end_moved:
                 leadership.on_own_writes_durable()
                 self._step_down_if_removed(leadership)
         elif (
@@ -371,10 +371,12 @@ class RaftReplica(ReadableReplica):
     def _on_vote_request(self, request: VoteRequest, *, leader_live: bool) -> None:
         state = self._state
         # A leader counts itself as live, because it steps down when it loses its quorum.
-        live = (leader_live or state.role is Role.LEADER) and not request.leadership_transfer
+        has_live_leader = (
+            leader_live or state.role is Role.LEADER
+        ) and not request.leadership_transfer
         if request.pre_vote:
-            answer_pre_vote(state, request, leader_live=live)
-        elif request.term > state.term and live:
+            answer_pre_vote(state, request, leader_live=has_live_leader)
+        elif request.term > state.term and has_live_leader:
             refuse_vote(state, request)
         else:
             if request.term > state.term:

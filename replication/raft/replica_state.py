@@ -151,10 +151,10 @@ class RaftReplicaState:
         )
         self.role = role
         self.leader = leader
-        changed = RoleChanged(role, self.term, leader)
-        if changed != self._last_role_change:
-            self._last_role_change = changed
-            self.effects.append(changed)
+        role_change = RoleChanged(role, self.term, leader)
+        if role_change != self._last_role_change:
+            self._last_role_change = role_change
+            self.effects.append(role_change)
 
     def send(self, message: Message, after: WriteSequence = NO_WRITE) -> None:
         """Emit an effect that sends a message once the write with the number `after` is durable."""
@@ -250,7 +250,7 @@ class RaftReplicaState:
             end=end,
             commit_end=self.commit_end,
         )
-        advanced = end > self.commit_end
+        has_commit_advanced = end > self.commit_end
         self.terms = terms
         self.commit_end = end
         self.memberships = MembershipHistory(memberships)
@@ -259,7 +259,7 @@ class RaftReplicaState:
         self._uncommitted_log_starts.clear()
         self.needs_install = False
         self.effects.append(MembershipChanged(self.memberships.current, committed=True))
-        if advanced:
+        if has_commit_advanced:
             self.effects.append(CommitAdvanced(end))
         for _, start in log_starts:
             self._move_start(start)

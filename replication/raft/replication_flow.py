@@ -46,13 +46,15 @@ class ReplicationFlow:
 
     def set_members(self, membership: Membership, next_position: LogPosition) -> None:
         """Track exactly the peers in `membership`. Sending to a new peer begins at `next_position`."""
-        own = self._state.replica_id
-        kept = self._peer_by_id
+        own_replica_id = self._state.replica_id
+        previous_peers = self._peer_by_id
         self._peer_by_id = {}
         for member in membership.replicas():
-            peer = member.replica_id
-            if peer != own:
-                self._peer_by_id[peer] = kept.get(peer) or PeerProgress(peer, next_position)
+            peer_id = member.replica_id
+            if peer_id != own_replica_id:
+                self._peer_by_id[peer_id] = previous_peers.get(peer_id) or PeerProgress(
+                    peer_id, next_position
+                )
         self.peers = tuple(self._peer_by_id.values())
 
     # Sending ----------------------------------------------------------------------------------
@@ -118,24 +120,24 @@ class ReplicationFlow:
         if peer.next != event.previous:
             self._send_if_ready(peer)
             return
-        last = event.last
+        sent_end = event.last
         state = self._state
         invariant(
-            event.previous.end <= last.end <= state.terms.end.end,
+            event.previous.end <= sent_end.end <= state.terms.end.end,
             "entries were sent that are not in the log",
             sent=event,
             end=state.terms.end,
         )
-        nothing = last.end == event.previous.end
+        was_nothing_sent = sent_end.end == event.previous.end
         if peer.state is PROBE:
             peer.probe_in_flight = True
-            if nothing:
+            if was_nothing_sent:
                 self._send_empty_append(peer)
             return
-        if nothing:
+        if was_nothing_sent:
             return
-        peer.record_sent(last, event.size_bytes)
-        peer.sent_commit_end = min(state.commit_end, last.end)
+        peer.record_sent(sent_end, event.size_bytes)
+        peer.sent_commit_end = min(state.commit_end, sent_end.end)
         self._send_if_ready(peer)
 
     def _send_empty_append(self, peer: PeerProgress) -> None:
@@ -167,16 +169,16 @@ class ReplicationFlow:
             match_end=match_end,
             end=state.terms.end,
         )
-        advanced = peer.acknowledge(match_end)
+        has_match_advanced = peer.acknowledge(match_end)
         if peer.state is PROBE or peer.next.end < peer.match:
-            point = self._log_position_at(peer.match)
-            if point is None:
+            match_position = self._log_position_at(peer.match)
+            if match_position is None:
                 self._begin_install(peer)
-                return advanced
-            peer.become_replicate(point)
+                return has_match_advanced
+            peer.become_replicate(match_position)
             self.request_commit_flush()
         self._send_if_ready(peer)
-        return advanced
+        return has_match_advanced
 
     def on_append_rejected(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
         """Handle a rejected AppendEntries: retry from an earlier position, or start an install."""

@@ -40,15 +40,15 @@ class TermTable:
         self.end = end
         self._terms: list[Term] = []
         self._first_positions: list[Position] = []
-        for term, first in runs:
-            if first >= end.end:
+        for term, first_position in runs:
+            if first_position >= end.end:
                 break
-            if first <= start.end:
+            if first_position <= start.end:
                 self._terms = [term]
                 self._first_positions = [start.end]
             else:
                 self._terms.append(term)
-                self._first_positions.append(first)
+                self._first_positions.append(first_position)
         if start.end == end.end:
             self._terms = []
             self._first_positions = []
@@ -56,26 +56,26 @@ class TermTable:
 
     def _check_invariants(self) -> None:
         terms = self._terms
-        firsts = self._first_positions
+        first_positions = self._first_positions
         start = self.start
         end = self.end
         invariant(start.end <= end.end, "a log ends before it starts", start=start, end=end)
         if not terms:
             invariant(start == end, "a log has entries but no terms", start=start, end=end)
             return
-        ascending = all(a < b for a, b in pairwise(terms)) and all(
-            a < b for a, b in pairwise(firsts)
+        is_ascending = all(term < next_term for term, next_term in pairwise(terms)) and all(
+            position < next_position for position, next_position in pairwise(first_positions)
         )
         invariant(
-            ascending
-            and firsts[0] == start.end
+            is_ascending
+            and first_positions[0] == start.end
             and terms[0] >= start.term
             and terms[-1] == end.term,
             "a term table does not describe its log",
             start=start,
             end=end,
             terms=terms,
-            firsts=firsts,
+            firsts=first_positions,
         )
 
     @property
@@ -85,11 +85,16 @@ class TermTable:
 
     def append(self, term: Term, end: Position) -> None:
         """Extend the log to `end` (exclusive) with entries of `term`."""
-        last = self.end
-        if term != last.term or not self._terms:
-            invariant(term >= last.term, "terms of a log must not fall", term=term, end=last)
+        previous_end = self.end
+        if term != previous_end.term or not self._terms:
+            invariant(
+                term >= previous_end.term,
+                "terms of a log must not fall",
+                term=term,
+                end=previous_end,
+            )
             self._terms.append(term)
-            self._first_positions.append(last.end)
+            self._first_positions.append(previous_end.end)
         self.end = LogPosition(term, end)
 
     def truncate(self, cut: Position) -> None:
@@ -117,13 +122,13 @@ class TermTable:
 
         Return `start.term` at the log's start, and None outside [start.end, end.end].
         """
-        last = self.end
-        if end == last.end:
-            return last.term
+        log_end = self.end
+        if end == log_end.end:
+            return log_end.term
         start = self.start
         if end <= start.end:
             return start.term if end == start.end else None
-        if end > last.end:
+        if end > log_end.end:
             return None
         return self._terms[bisect_left(self._first_positions, end) - 1]
 

@@ -132,10 +132,10 @@ class AppliedState(Generic[State, Record]):
         self._log_replacement_count += 1
         self.wake()
 
-    def save_snapshot_soon(self, through: Position) -> bool:
+    def save_snapshot_soon(self, end_position: Position) -> bool:
         """Schedule a snapshot. See `SnapshotSource.save_snapshot_soon`."""
         is_followed = self._task is not None and not self._task.done()
-        if not is_followed or self._needs_install or self.end < through:
+        if not is_followed or self._needs_install or self.end < end_position:
             return False
         self._is_snapshot_requested = True
         self.wake()
@@ -180,7 +180,7 @@ class AppliedState(Generic[State, Record]):
             return
         generation = self._log_replacement_count
         try:
-            loaded = await self._group.log.load_snapshot()
+            snapshot = await self._group.log.load_snapshot()
         except LogCorrupt:
             if generation == self._log_replacement_count:
                 group = self._group
@@ -194,19 +194,19 @@ class AppliedState(Generic[State, Record]):
             return
         start = self._group.log.start.end
         state = self._machine.initial()
-        if loaded is not None and generation == self._log_replacement_count:
-            state = await self._worker.run(partial(self._machine.restore, loaded[1]))
+        if snapshot is not None and generation == self._log_replacement_count:
+            state = await self._worker.run(partial(self._machine.restore, snapshot[1]))
         if generation != self._log_replacement_count:
             return  # The log was replaced again. `_is_log_replaced` is set, so the loop retries.
-        if loaded is None:
+        if snapshot is None:
             invariant(start == 0, "a trimmed log has no snapshot", start=start)
             self.state, self.end = state, Position(0)
             self._end_term = Term(0)
         else:
-            through = loaded[0]
-            invariant(start <= through.end, "the snapshot ends below the log", start=start)
-            self.state, self.end = state, through.end
-            self._end_term = through.term
+            snapshot_end = snapshot[0]
+            invariant(start <= snapshot_end.end, "the snapshot ends below the log", start=start)
+            self.state, self.end = state, snapshot_end.end
+            self._end_term = snapshot_end.term
         self._needs_install = self._is_log_replaced = False
         self._snapshot_end = self.end
         self._bytes_since_snapshot = self._records_since_snapshot = 0

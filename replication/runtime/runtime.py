@@ -203,20 +203,26 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 self._limits.queued_commands,
             )
         loop = asyncio.get_running_loop()
-        pending = _PendingCommand(command, loop.create_future())
-        self._command_queue.append(pending)
+        pending_command = _PendingCommand(command, loop.create_future())
+        self._command_queue.append(pending_command)
         self._schedule_drain()
-        timer = loop.call_later(timeout_ms / 1_000, self._time_out_command, pending, timeout_ms)
+        timer = loop.call_later(
+            timeout_ms / 1_000, self._time_out_command, pending_command, timeout_ms
+        )
         try:
-            return await pending.answer
+            return await pending_command.answer
         finally:
             timer.cancel()
 
-    def _time_out_command(self, pending: _PendingCommand[Command], timeout_ms: float) -> None:
+    def _time_out_command(
+        self, pending_command: _PendingCommand[Command], timeout_ms: float
+    ) -> None:
         """Fail a command that has timed out. If it is still queued, it will be skipped."""
-        late = CommitTimedOut(self._group.creation.group_id, timeout_ms)
+        timeout_error = CommitTimedOut(self._group.creation.group_id, timeout_ms)
         _CommandOutcome(
-            pending, None, late if pending.appended else self._not_leader_error()
+            pending_command,
+            None,
+            timeout_error if pending_command.appended else self._not_leader_error(),
         ).reply()
 
     async def read(
@@ -346,26 +352,26 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         while self._command_queue and len(outcomes) < self._limits.batch_commands:
             if size_bytes >= self._limits.batch_bytes:
                 break
-            pending = self._command_queue.popleft()
-            if pending.answer.done() and not pending.answer.cancelled():
+            pending_command = self._command_queue.popleft()
+            if pending_command.answer.done() and not pending_command.answer.cancelled():
                 continue  # It timed out. A command whose caller was cancelled still runs.
             try:
-                decision = self._machine.decide(state, pending.command)
-                encoded = [self._machine.encode(record) for record in decision.records]
-                if values and len(values) + len(encoded) > ENTRY_RECORDS_MAX:
-                    self._command_queue.appendleft(pending)
+                decision = self._machine.decide(state, pending_command.command)
+                encoded_records = [self._machine.encode(record) for record in decision.records]
+                if values and len(values) + len(encoded_records) > ENTRY_RECORDS_MAX:
+                    self._command_queue.appendleft(pending_command)
                     break
-                after = state
+                next_state = state
                 for index, record in enumerate(decision.records, start=base + len(values)):
-                    after = self._machine.replay(after, record, Position(index))
+                    next_state = self._machine.replay(next_state, record, Position(index))
             except Exception as refusal:
-                outcomes.append(_CommandOutcome(pending, None, refusal))
+                outcomes.append(_CommandOutcome(pending_command, None, refusal))
                 continue
-            state = after
-            values += encoded
-            size_bytes += sum(len(value) for value in encoded)
-            pending.appended = bool(encoded)
-            outcomes.append(_CommandOutcome(pending, decision.response, None))
+            state = next_state
+            values += encoded_records
+            size_bytes += sum(len(value) for value in encoded_records)
+            pending_command.appended = bool(encoded_records)
+            outcomes.append(_CommandOutcome(pending_command, decision.response, None))
         if values:
             self._propose_batch(speculation, base, state, values, outcomes)
         elif outcomes:
@@ -391,14 +397,18 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         speculation.state, speculation.end = state, proposal.end
         batch = _CommandBatch(proposal, outcomes)
         self._unanswered_batches.append(batch)
-        proposal.committed.add_done_callback(lambda done: self._on_proposal_ended(batch, done))
+        proposal.committed.add_done_callback(
+            lambda commit_future: self._on_proposal_ended(batch, commit_future)
+        )
 
-    def _on_proposal_ended(self, batch: _CommandBatch[Command], done: Future[None]) -> None:
+    def _on_proposal_ended(
+        self, batch: _CommandBatch[Command], commit_future: Future[None]
+    ) -> None:
         """Handle the commit of a batch's log entry, or fail its commands if the outcome is unknown."""
         if batch not in self._unanswered_batches:
             return
         error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
-        failure = error if done.cancelled() else done.exception()
+        failure = error if commit_future.cancelled() else commit_future.exception()
         if failure is None:
             batch.committed = True
             self._applied.wake()
@@ -446,7 +456,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             "confirmation of commands",
         )
         self._read_barrier_tasks[task] = None
-        task.add_done_callback(lambda done: self._on_read_barrier_task_done(outcomes, done))
+        task.add_done_callback(
+            lambda finished_task: self._on_read_barrier_task_done(outcomes, finished_task)
+        )
 
     def _on_read_barrier_task_done(
         self, outcomes: list[_CommandOutcome[Command]], task: Task[None]
@@ -457,18 +469,18 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 _CommandOutcome(outcome.pending, None, self._not_leader_error()).reply()
 
     async def _reply_after_read_barrier(
-        self, term: Term, seen: Position, outcomes: list[_CommandOutcome[Command]]
+        self, term: Term, observed_end: Position, outcomes: list[_CommandOutcome[Command]]
     ) -> None:
         failure: Exception | None = None
-        replacements = self._log_replacement_count
+        replacement_count = self._log_replacement_count
         try:
             async with asyncio.timeout(self._limits.barrier_timeout_ms / 1_000):
                 await self._group.read_barrier()
-                await self._wait_until_applied(seen)
+                await self._wait_until_applied(observed_end)
             self._check_running()
-            # The entries below `seen` are those that the decision saw only if neither the term nor
+            # The entries below `observed_end` are those that the decision saw only if neither the term nor
             # the log has been replaced.
-            if self._group.term != term or self._log_replacement_count != replacements:
+            if self._group.term != term or self._log_replacement_count != replacement_count:
                 failure = self._not_leader_error()
         except TimeoutError:
             failure = self._not_leader_error()

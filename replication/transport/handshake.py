@@ -111,9 +111,9 @@ def handshake_refusal_reason(
         )
     directory_id = join_128_bits(hello.directory_id_high, hello.directory_id_low)
     if known_directories and directory_id not in known_directories:
-        known = ", ".join(f"{directory:032x}" for directory in known_directories)
+        directories_text = ", ".join(f"{directory:032x}" for directory in known_directories)
         return (
             f"node {hello.node_id} came with data directory {directory_id:032x}, but its replicas "
-            f"are in {known}: a blank or foreign disk under an old node id"
+            f"are in {directories_text}: a blank or foreign disk under an old node id"
         )
     return None

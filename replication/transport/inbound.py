@@ -83,21 +83,21 @@ class _AppendReader:
 
         Raises CallFailed, ProtocolError or LogCorrupt.
         """
-        ended = self._session.ended
+        session_end_future = self._session.ended
         while (
-            rest := await receive_each(stream, self._handle_message)
-        ) is not None and not ended.done():
-            offers = 0
-            while rest and not ended.done():
+            remaining_appends := await receive_each(stream, self._handle_message)
+        ) is not None and not session_end_future.done():
+            attempt_count = 0
+            while remaining_appends and not session_end_future.done():
                 is_refused = self._appends_until_yield > 0
                 self._appends_until_yield = _APPENDS_PER_TURN
                 await asyncio.sleep(_APPEND_RETRY_PAUSE_S if is_refused else 0)
-                before = len(rest)
-                rest = self._pass_appends_to_handler(rest)
-                offers = offers + 1 if len(rest) == before else 0
-                if offers == _APPEND_ATTEMPTS_MAX:
-                    offers = 0
-                    rest = self._pass_appends_to_handler(rest[1:])
+                previous_count = len(remaining_appends)
+                remaining_appends = self._pass_appends_to_handler(remaining_appends)
+                attempt_count = attempt_count + 1 if len(remaining_appends) == previous_count else 0
+                if attempt_count == _APPEND_ATTEMPTS_MAX:
+                    attempt_count = 0
+                    remaining_appends = self._pass_appends_to_handler(remaining_appends[1:])
             await self._handler.wait_for_append_room()
 
     def _handle_message(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
@@ -108,8 +108,12 @@ class _AppendReader:
         """
         if self._session.ended.done():
             return ()
-        rest = self._pass_appends_to_handler(wire.parse(pb.AppendRequest(), data).appends)
-        return rest if rest or not self._handler.has_append_room() else None
+        remaining_appends = self._pass_appends_to_handler(
+            wire.parse(pb.AppendRequest(), data).appends
+        )
+        return (
+            remaining_appends if remaining_appends or not self._handler.has_append_room() else None
+        )
 
     def _pass_appends_to_handler(
         self, appends: Sequence[pb.AppendEntries]
@@ -167,13 +171,13 @@ class InboundStreams:
 
     def control_reply_outbox(self, node_id: NodeId) -> ControlReplyOutbox | None:
         """Return the outbox for responses on the peer's control stream, or None if it has none."""
-        current = self._control_sessions.get(node_id)
-        return None if current is None else current[1]
+        session_and_outbox = self._control_sessions.get(node_id)
+        return None if session_and_outbox is None else session_and_outbox[1]
 
     def append_reply_outbox(self, node_id: NodeId) -> AppendReplyOutbox | None:
         """Return the outbox for responses on the peer's append stream, or None if it has none."""
-        current = self._append_sessions.get(node_id)
-        return None if current is None else current[1]
+        session_and_outbox = self._append_sessions.get(node_id)
+        return None if session_and_outbox is None else session_and_outbox[1]
 
     def open(self) -> None:
         """Start accepting streams from peers that pass the handshake."""
@@ -182,9 +186,9 @@ class InboundStreams:
     def close(self) -> None:
         """Refuse new streams, and end the open control and append streams."""
         self._is_open = False
-        closing = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
+        shutdown_error = CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         for session, _ in [*self._control_sessions.values(), *self._append_sessions.values()]:
-            session.finish(closing)
+            session.finish(shutdown_error)
 
     # -- handlers ----------------------------------------------------------------------------
 
@@ -254,22 +258,22 @@ class InboundStreams:
         """Receive the first message, which must carry the Hello. Raises CallFailed."""
         try:
             async with asyncio.timeout(self._settings.connect_timeout_ms / 1_000):
-                first = await stream.receive()
+                first_message = await stream.receive()
         except TimeoutError:
             raise CallFailed(StatusCode.DEADLINE_EXCEEDED, "no Hello arrived in time") from None
         try:
-            parsed = wire.parse(request, first or b"")
+            parsed_request = wire.parse(request, first_message or b"")
         except wire.ProtocolError as error:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from error
-        if not parsed.HasField("hello"):
+        if not parsed_request.HasField("hello"):
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "the first message must be a Hello")
-        certified = stream.call.principal.name
-        claimed_node_id = parsed.hello.node_id
-        if certified not in {"", str(claimed_node_id)}:
-            reason = f"node {claimed_node_id} came with the certificate of node {certified}"
-            self._handler.on_handshake_refused(NodeId(int(certified)), reason)
+        certificate_name = stream.call.principal.name
+        claimed_node_id = parsed_request.hello.node_id
+        if certificate_name not in {"", str(claimed_node_id)}:
+            reason = f"node {claimed_node_id} came with the certificate of node {certificate_name}"
+            self._handler.on_handshake_refused(NodeId(int(certificate_name)), reason)
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
-        return parsed
+        return parsed_request
 
     def _check_hello(self, hello: pb.Hello) -> NodeId:
         """Check the Hello and return the caller's node id. Raises CallFailed to refuse it."""
@@ -279,8 +283,8 @@ class InboundStreams:
         if not self._is_open:
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is starting or stopping")
         node_id = NodeId(hello.node_id)
-        known = self._handler.directories_of(node_id)
-        reason = handshake_refusal_reason(hello, self._identity, None, known)
+        known_directories = self._handler.directories_of(node_id)
+        reason = handshake_refusal_reason(hello, self._identity, None, known_directories)
         known_boot_id = self._handler.boot_id_of(node_id)
         if reason is None and known_boot_id not in {0, hello.boot_id}:
             reason = (
@@ -298,12 +302,12 @@ class InboundStreams:
 
     @staticmethod
     def _end_older_session(
-        current: tuple[_InboundSession, ControlReplyOutbox]
+        session_and_outbox: tuple[_InboundSession, ControlReplyOutbox]
         | tuple[_InboundSession, AppendReplyOutbox]
         | None,
     ) -> None:
-        if current is not None:
-            current[0].finish(CallFailed(StatusCode.ABORTED, "a newer stream took over"))
+        if session_and_outbox is not None:
+            session_and_outbox[0].finish(CallFailed(StatusCode.ABORTED, "a newer stream took over"))
 
     async def _serve_session(
         self,

@@ -111,12 +111,12 @@ class PeerLink:
 
     async def open_install_stream(self) -> BulkSender:
         """Open a stream for one snapshot install. Raises CallFailed."""
-        reached = self._prepare_channel_and_hello()
-        if reached is None:
+        channel_and_hello = self._prepare_channel_and_hello()
+        if channel_and_hello is None:
             raise CallFailed(
                 StatusCode.UNAVAILABLE, f"the address of node {self.node_id} is not known"
             )
-        channel, hello = reached
+        channel, hello = channel_and_hello
         stream = channel.stream(f"/{SERVICE}/Bulk")
         try:
             await self._exchange_hellos(stream, pb.BulkRequest(hello=hello), pb.BulkResponse())
@@ -142,11 +142,13 @@ class PeerLink:
         address = fallback or self._addresses.address_of(self.node_id)
         if address is None:
             return None
-        known = self._handler.directories_of(self.node_id)
-        member = known and not fallback and self._addresses.is_self_registered(self.node_id)
+        known_directories = self._handler.directories_of(self.node_id)
+        is_member = (
+            known_directories and not fallback and self._addresses.is_self_registered(self.node_id)
+        )
         hello = build_hello(
             self._identity,
-            self.node_id if member else None,
+            self.node_id if is_member else None,
             self._handler.journal_position_of(self.node_id),
         )
         return self._network.connect(address, self.node_id), hello
@@ -158,16 +160,16 @@ class PeerLink:
         await self._stay_connected(self._run_append_session)
 
     async def _stay_connected(
-        self, session: Callable[[NetworkChannel, pb.Hello], Awaitable[bool]]
+        self, run_session: Callable[[NetworkChannel, pb.Hello], Awaitable[bool]]
     ) -> None:
-        """Run one stream through the callback `session`, and reconnect with backoff whenever it ends."""
+        """Run one stream through the callback `run_session`, and reconnect with backoff whenever it ends."""
         pause_ms = self._settings.backoff_min_ms
         while not self._stopping:
-            reached = self._prepare_channel_and_hello()
-            if reached is not None:
-                channel, hello = reached
+            channel_and_hello = self._prepare_channel_and_hello()
+            if channel_and_hello is not None:
+                channel, hello = channel_and_hello
                 try:
-                    if await session(channel, hello):
+                    if await run_session(channel, hello):
                         pause_ms = self._settings.backoff_min_ms
                 except CallFailed:
                     pass  # the channel did not even open a stream
@@ -188,11 +190,11 @@ class PeerLink:
     async def _run_control_session(self, channel: NetworkChannel, hello: pb.Hello) -> bool:
         """Run the control stream until it fails. Return whether the handshake succeeded."""
         stream = self._control_stream = channel.stream(f"/{SERVICE}/Control")
-        greeted = False
+        is_handshake_done = False
         try:
             request = pb.ControlRequest(hello=hello)
             await self._exchange_hellos(stream, request, pb.ControlResponse())
-            greeted = True
+            is_handshake_done = True
             self.control.clear()
             self.is_control_stream_up = True
             self._handler.on_peer_connected(self.node_id)
@@ -204,20 +206,20 @@ class PeerLink:
             self._control_stream = None
             self.is_control_stream_up = False
             self.control.clear()
-            if not greeted:
+            if not is_handshake_done:
                 self._try_fallback_address_next = not self._try_fallback_address_next
             if self._append_stream is not None:
                 self._append_stream.cancel()
-        return greeted
+        return is_handshake_done
 
     async def _run_append_session(self, channel: NetworkChannel, hello: pb.Hello) -> bool:
         """Run the append stream until it fails. Return whether the handshake succeeded."""
         stream = self._append_stream = channel.stream(f"/{SERVICE}/Append")
-        greeted = False
+        is_handshake_done = False
         try:
             request = pb.AppendRequest(hello=hello)
             await self._exchange_hellos(stream, request, pb.AppendResponse())
-            greeted = True
+            is_handshake_done = True
             self.appends.clear()
             self.is_append_stream_up = True
             self._handler.on_append_stream_up(self.node_id)
@@ -231,9 +233,9 @@ class PeerLink:
             self._append_stream = None
             self.is_append_stream_up = False
             self.appends.clear()
-            if greeted:
+            if is_handshake_done:
                 self._handler.on_append_stream_lost(self.node_id)
-        return greeted
+        return is_handshake_done
 
     async def _exchange_hellos(
         self,
@@ -256,8 +258,8 @@ class PeerLink:
         if data is None:
             raise CallFailed(StatusCode.UNAVAILABLE, "the peer ended the stream")
         hello = wire.parse(response, data).hello
-        known = self._handler.directories_of(self.node_id)
-        reason = handshake_refusal_reason(hello, self._identity, self.node_id, known)
+        known_directories = self._handler.directories_of(self.node_id)
+        reason = handshake_refusal_reason(hello, self._identity, self.node_id, known_directories)
         reason = reason or self._handler.check_own_journal(own_journal_position_in(hello))
         if reason is not None:
             self._handler.on_handshake_refused(self.node_id, reason)

@@ -160,18 +160,18 @@ class AppendOutbox(PeerOutbox):
     def take_next_message(self) -> bytes | None:
         if not self._appends:
             return None
-        taken: list[tuple[GroupId, AppendEntries, bytes]] = []
-        size = 0
-        while self._appends and len(taken) < _MESSAGES_PER_SEND:
-            following = len(self._appends[0][2])
-            if taken and size + following > self._message_bytes_max:
+        appends_to_send: list[tuple[GroupId, AppendEntries, bytes]] = []
+        size_bytes = 0
+        while self._appends and len(appends_to_send) < _MESSAGES_PER_SEND:
+            next_append_bytes = len(self._appends[0][2])
+            if appends_to_send and size_bytes + next_append_bytes > self._message_bytes_max:
                 break
-            taken.append(self._appends.popleft())
-            size += following
-        self.queued_bytes -= size
+            appends_to_send.append(self._appends.popleft())
+            size_bytes += next_append_bytes
+        self.queued_bytes -= size_bytes
         while self._room_callbacks and not self.is_full:
             self._room_callbacks.popleft()()
-        return wire.encode_append_request(taken)
+        return wire.encode_append_request(appends_to_send)
 
     def clear(self) -> None:
         self._appends.clear()

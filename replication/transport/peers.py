@@ -96,7 +96,9 @@ class PeerConnections:
         if not self._running:
             return
         neighbours = dict.fromkeys(self._neighbours())
-        for node_id in [each for each in self._links if each not in neighbours]:
+        for node_id in [
+            linked_node for linked_node in self._links if linked_node not in neighbours
+        ]:
             link = self._links.pop(node_id)
             self._tasks.start(link.stop(), f"disconnect from node {node_id}")
         for node_id in neighbours:

@@ -68,9 +68,18 @@ def add_to_control_request(
 def read_control_request(request: pb.ControlRequest) -> list[tuple[GroupId, Message]]:
     """Return the Raft messages in a control request, each with its group id."""
     return [
-        *((GroupId(m.group_id), mapping.vote_request_from_proto(m)) for m in request.vote_requests),
-        *((GroupId(m.group_id), mapping.timeout_now_from_proto(m)) for m in request.timeout_nows),
-        *((GroupId(m.group_id), mapping.leadership_probe_from_proto(m)) for m in request.probes),
+        *(
+            (GroupId(message.group_id), mapping.vote_request_from_proto(message))
+            for message in request.vote_requests
+        ),
+        *(
+            (GroupId(message.group_id), mapping.timeout_now_from_proto(message))
+            for message in request.timeout_nows
+        ),
+        *(
+            (GroupId(message.group_id), mapping.leadership_probe_from_proto(message))
+            for message in request.probes
+        ),
     ]
 
 
@@ -88,8 +97,14 @@ def add_control_reply(reply: pb.ControlResponse, group_id: GroupId, message: Con
 def read_control_reply(reply: pb.ControlResponse) -> list[tuple[GroupId, Message]]:
     """Return the Raft messages in a control response, each with its group id."""
     return [
-        *((GroupId(m.group_id), mapping.vote_response_from_proto(m)) for m in reply.vote_responses),
-        *((GroupId(m.group_id), mapping.leadership_echo_from_proto(m)) for m in reply.echoes),
+        *(
+            (GroupId(message.group_id), mapping.vote_response_from_proto(message))
+            for message in reply.vote_responses
+        ),
+        *(
+            (GroupId(message.group_id), mapping.leadership_echo_from_proto(message))
+            for message in reply.echoes
+        ),
     ]
 
 
@@ -110,12 +125,12 @@ def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]
 
 
 def _varint(value: int) -> bytes:
-    encoded = bytearray()
+    varint_bytes = bytearray()
     while value > 0x7F:
-        encoded.append(value & 0x7F | 0x80)
+        varint_bytes.append(value & 0x7F | 0x80)
         value >>= 7
-    encoded.append(value)
-    return bytes(encoded)
+    varint_bytes.append(value)
+    return bytes(varint_bytes)
 
 
 def read_append_entries(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:

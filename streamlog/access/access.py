@@ -113,8 +113,11 @@ class Access:
         A restart must not restore a user or a permission that was revoked.
         """
         user = User(ADMIN, self._ports.admin_credentials)
-        rights = (Acl(ROLE_PREFIX + ADMIN, Operation.ALL, each) for each in ORIGINAL_RESOURCE_TYPES)
-        command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *rights), only_first=True)
+        admin_acls = (
+            Acl(ROLE_PREFIX + ADMIN, Operation.ALL, resource_type)
+            for resource_type in ORIGINAL_RESOURCE_TYPES
+        )
+        command = AlterAccess((user, RoleMember(ADMIN, ADMIN), *admin_acls), only_first=True)
         while (state := self._cluster.view.state) is None or not state.decoy_key:
             try:
                 change, _ = await self._cluster.operations.alter_access(command)

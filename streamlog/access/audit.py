@@ -128,13 +128,20 @@ def _to_redacted_json(value: Any, field: Any = None) -> object:
     """
     match value:
         case Message():
-            shown = (pair for pair in value.ListFields() if pair[0].type != pair[0].TYPE_BYTES)
-            return {field.name: _to_redacted_json(part, field) for field, part in shown}
+            visible_fields = (
+                field_and_value
+                for field_and_value in value.ListFields()
+                if field_and_value[0].type != field_and_value[0].TYPE_BYTES
+            )
+            return {
+                field.name: _to_redacted_json(field_value, field)
+                for field, field_value in visible_fields
+            }
         case str():
             return _redacted_text(value)
         case int():
-            named = field and field.enum_type and field.enum_type.values_by_number.get(value)
-            return named.name if named else value
+            enum_value = field and field.enum_type and field.enum_type.values_by_number.get(value)
+            return enum_value.name if enum_value else value
         case float():
             return value if math.isfinite(value) else str(value)
         case Mapping():
@@ -145,5 +152,8 @@ def _to_redacted_json(value: Any, field: Any = None) -> object:
                 for key in sorted(islice(value, ITEMS_MAX))
             }
         case _:
-            rest = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
-            return [*(_to_redacted_json(item, field) for item in value[:ITEMS_MAX]), *rest]
+            overflow_note = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
+            return [
+                *(_to_redacted_json(element, field) for element in value[:ITEMS_MAX]),
+                *overflow_note,
+            ]

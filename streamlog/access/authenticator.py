@@ -179,18 +179,20 @@ class Authenticator:
                         call, "the JWT has expired", user, Reason.SESSION_EXPIRED
                     )
                 if not claims.is_trusted():
-                    why = "the key of the JWT was withdrawn"
-                    raise self.audit_and_build_login_error(call, why, user, Reason.SESSION_EXPIRED)
+                    reason = "the key of the JWT was withdrawn"
+                    raise self.audit_and_build_login_error(
+                        call, reason, user, Reason.SESSION_EXPIRED
+                    )
             case _ if user not in policy.users:
                 raise self.audit_and_build_login_error(call, "there is no such user", user)
             case ScramCredential() as credential:
                 if credential not in policy.users[user].credentials:
                     raise self.audit_and_build_login_error(call, "the password was changed", user)
-            case ApiKey() as proved:
-                key = policy.api_keys.get(proved.key_id)
-                if key is None or (key.user, key.token_hash) != (user, proved.token_hash):
+            case ApiKey() as login_key:
+                key = policy.api_keys.get(login_key.key_id)
+                if key is None or (key.user, key.token_hash) != (user, login_key.token_hash):
                     raise self.audit_and_build_login_error(
-                        call, f"the {proved.key} was deleted", user
+                        call, f"the {login_key.key} was deleted", user
                     )
                 if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
                     raise self.audit_and_build_login_error(call, f"the {key.key} has expired", user)
@@ -201,8 +203,8 @@ class Authenticator:
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
         """Return the user's stored password hash for this SCRAM mechanism, or None."""
-        known = self._view.policy.users.get(user)
-        for credential in known.credentials if known else ():
+        stored_user = self._view.policy.users.get(user)
+        for credential in stored_user.credentials if stored_user else ():
             if credential.mechanism == mechanism:
                 return credential
         return None
@@ -216,12 +218,14 @@ class Authenticator:
     def audit_and_build_login_error(
         self,
         call: IncomingCall,
-        why: str,
+        detailed_reason: str,
         user: str = "",
         public_reason: Reason = Reason.AUTHENTICATION_FAILED,
     ) -> StreamlogError:
-        """Log the detailed reason `why`, and return a generic error for the caller."""
-        self._audit.record_refusal("login_refused", call, user and USER_PREFIX + user, why)
+        """Log `detailed_reason`, and return a generic error for the caller."""
+        self._audit.record_refusal(
+            "login_refused", call, user and USER_PREFIX + user, detailed_reason
+        )
         return StreamlogError(public_reason, _PUBLIC_MESSAGES[public_reason])
 
     @cached_property
@@ -229,17 +233,22 @@ class Authenticator:
         return self._random.getrandbits(256).to_bytes(32)
 
     def _session_mac(self, text: str, credential: ScramCredential | None) -> str:
-        signed = f"{text}:{credential.stored_key.hex() if credential else ''}".encode()
-        return hashlib.blake2b(signed, key=self._session_key, digest_size=32).hexdigest()
+        mac_input = f"{text}:{credential.stored_key.hex() if credential else ''}".encode()
+        return hashlib.blake2b(mac_input, key=self._session_key, digest_size=32).hexdigest()
 
     def _identify_by_session_token(self, call: IncomingCall, token: str) -> AuthenticatedUser:
-        text, _, mac = token.rpartition(":")
-        mechanism, _, rest = text.removeprefix(SESSION_TOKEN_PREFIX).partition(":")
-        user, _, expiry_ms = rest.partition(":")
+        token_body, _, mac = token.rpartition(":")
+        mechanism, _, user_and_expiry = token_body.removeprefix(SESSION_TOKEN_PREFIX).partition(":")
+        user, _, expiry_ms = user_and_expiry.partition(":")
         credential = self.credential_of(user, mechanism)
-        if not hmac.compare_digest(mac, self._session_mac(text, credential)) or credential is None:
-            why = "the session token was issued by another process or for an old password"
-            raise self.audit_and_build_login_error(call, why, public_reason=Reason.SESSION_EXPIRED)
+        if (
+            not hmac.compare_digest(mac, self._session_mac(token_body, credential))
+            or credential is None
+        ):
+            reason = "the session token was issued by another process or for an old password"
+            raise self.audit_and_build_login_error(
+                call, reason, public_reason=Reason.SESSION_EXPIRED
+            )
         if int(expiry_ms) <= self._clock.monotonic_ms():
             raise self.audit_and_build_login_error(
                 call, "the session has expired", user, Reason.SESSION_EXPIRED
@@ -247,11 +256,11 @@ class Authenticator:
         return AuthenticatedUser(user, mechanism, credential)
 
     def _identify_by_api_key(self, call: IncomingCall, token: str) -> AuthenticatedUser:
-        hashed = token_hash(token)
+        token_digest = token_hash(token)
         key = self._view.policy.api_keys.get(token.removeprefix(API_KEY_PREFIX).partition("_")[0])
         if key is None:
             raise self.audit_and_build_login_error(call, "there is no such API key")
-        if not hmac.compare_digest(hashed, key.token_hash):
+        if not hmac.compare_digest(token_digest, key.token_hash):
             raise self.audit_and_build_login_error(
                 call, f"wrong secret for the {key.key}", key.user
             )
@@ -262,7 +271,7 @@ class Authenticator:
             raise self.audit_and_build_login_error(
                 call, "the token is not an API key, and oidc.issuer is not set"
             )
-        claims, _ = self._jwt_cache.get(hashed := token_hash(token), (None, 0))
+        claims, _ = self._jwt_cache.get(token_digest := token_hash(token), (None, 0))
         if claims is None or not claims.is_trusted():
             try:
                 claims = await self._verify_jwt(token, self._clock.wall_ms())
@@ -277,13 +286,13 @@ class Authenticator:
                 raise self.audit_and_build_login_error(
                     call, str(error), public_reason=public_reason
                 ) from None
-            self._cache_jwt(hashed, claims, len(token))
+            self._cache_jwt(token_digest, claims, len(token))
         return AuthenticatedUser(OIDC_PREFIX + claims.user, "OIDC", claims)
 
-    def _cache_jwt(self, hashed: bytes, claims: JwtClaims, characters: int) -> None:
-        if hashed not in self._jwt_cache:
-            self._cached_jwt_characters += characters
-        self._jwt_cache[hashed] = claims, characters
+    def _cache_jwt(self, token_digest: bytes, claims: JwtClaims, character_count: int) -> None:
+        if token_digest not in self._jwt_cache:
+            self._cached_jwt_characters += character_count
+        self._jwt_cache[token_digest] = claims, character_count
         while (
             len(self._jwt_cache) > CACHE_ENTRIES_MAX
             or self._cached_jwt_characters > CACHED_JWT_CHARACTERS_MAX

@@ -134,9 +134,9 @@ class AccessControl:
             identity = await self._authenticator.identify(call)
         user = identity.user
         if rule.callers is AllowedCallers.NODES:
-            why = "only a node's certificate may call this, on the port for nodes"
-            self._audit.record_refusal("access_denied", call, USER_PREFIX + user, why)
-            raise StreamlogError(Reason.PERMISSION_DENIED, f"{why}: give --node-certs-dir")
+            reason = "only a node's certificate may call this, on the port for nodes"
+            self._audit.record_refusal("access_denied", call, USER_PREFIX + user, reason)
+            raise StreamlogError(Reason.PERMISSION_DENIED, f"{reason}: give --node-certs-dir")
         permit = UserPermit(call, identity, rule, self._view, self._audit, self._quotas)
         principal = Principal(PrincipalKind.USER, user)
         return replace(call, principal=principal, authorization="", permit=permit), permit
@@ -227,20 +227,22 @@ class AccessControl:
         except StreamlogError as error:
             raise to_call_failed(error) from None
         user = permit.identity.user
-        counts = self._stream_count_by_user
-        if counts[user] >= STREAMS_PER_USER_MAX:
-            why = f"{user} has {counts[user]} streams at this node, and may have no more"
-            raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
-        guarded = _UserStream(stream, call, rule, permit, self._quotas)
-        self._streams[guarded] = None
-        counts[user] += 1
+        stream_count_by_user = self._stream_count_by_user
+        if stream_count_by_user[user] >= STREAMS_PER_USER_MAX:
+            error_message = f"{user} has {stream_count_by_user[user]} streams at this node, and may have no more"
+            raise to_call_failed(
+                StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=1_000)
+            )
+        user_stream = _UserStream(stream, call, rule, permit, self._quotas)
+        self._streams[user_stream] = None
+        stream_count_by_user[user] += 1
         try:
-            await guarded.run(handler)
+            await user_stream.run(handler)
         finally:
-            del self._streams[guarded]
-            counts[user] -= 1
-            if not counts[user]:
-                del counts[user]
+            del self._streams[user_stream]
+            stream_count_by_user[user] -= 1
+            if not stream_count_by_user[user]:
+                del stream_count_by_user[user]
 
     async def _call_and_audit(
         self, handler: UnaryHandler, call: IncomingCall, request: bytes
@@ -304,8 +306,8 @@ class _UserStream:
                 self.permit.check_request(_parse_request(self.call, message))
             except StreamlogError as error:
                 self.end(to_call_failed(error))
-            except CallFailed as malformed:
-                self.end(malformed)
+            except CallFailed as parse_failure:
+                self.end(parse_failure)
             self._check_open()
         return message
 
@@ -334,5 +336,5 @@ def _parse_request(call: IncomingCall, request: bytes) -> Message:
 @cache
 def request_class(method: str) -> type[Message]:
     """Return the protobuf request class of a gRPC method, given as "/package.Service/Method"."""
-    found = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
-    return message_factory.GetMessageClass(found.input_type)
+    method_descriptor = descriptor_pool.Default().FindMethodByName(method[1:].replace("/", "."))
+    return message_factory.GetMessageClass(method_descriptor.input_type)

@@ -102,11 +102,11 @@ class LoginService:
                 async with asyncio.timeout(LOGIN_TIMEOUT_MS / 1_000):
                     response = await self._run_scram_exchange(stream)
         except TimeoutError:
-            why = f"the login took more than {LOGIN_TIMEOUT_MS} ms"
-            late = self._authenticator.audit_and_build_login_error(
-                stream.call, why, public_reason=Reason.SESSION_EXPIRED
+            reason = f"the login took more than {LOGIN_TIMEOUT_MS} ms"
+            timeout_error = self._authenticator.audit_and_build_login_error(
+                stream.call, reason, public_reason=Reason.SESSION_EXPIRED
             )
-            raise to_call_failed(late) from None
+            raise to_call_failed(timeout_error) from None
         except StreamlogError as error:
             raise to_call_failed(error) from None
         await stream.send(response.SerializeToString())
@@ -156,9 +156,9 @@ class LoginService:
         Credentials may be checked only inside such a block.
         """
         if self._has_no_free_slot(address := caller_host(call)):
-            why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
-            self._audit.record_refusal("login_refused", call, "", why)
-            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=FAILURE_PAUSE_MS)
+            reason = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
+            self._audit.record_refusal("login_refused", call, "", reason)
+            raise StreamlogError(Reason.OVERLOADED, reason, retry_after_ms=FAILURE_PAUSE_MS)
         self._concurrent_login_slots.take(address)
         try:
             yield
@@ -188,26 +188,28 @@ class LoginService:
         user = challenge.scram.user
         credential = challenge.credential
         try:
-            final = challenge.scram.final_message(client_final)
+            server_final = challenge.scram.final_message(client_final)
         except ScramFailed as error:
             await self._refuse_after_pause(
                 call, user, credential, str(error), _failure_pause_end_s()
             )
         return self._verify_and_audit(
             call, AuthenticatedUser(user, credential.mechanism, credential)
-        ), final
+        ), server_final
 
     async def log_in_by_password(
         self, call: IncomingCall, user: str, password: str
     ) -> AuthenticatedUser:
         """Log in a client that sends the password itself, as with SASL PLAIN."""
-        has_short = self._authenticator.credential_of(user, SHA_256) is not None
-        stored = self._credential_or_decoy(user, SHA_256 if has_short else SHA_512)
-        is_right, began_s = await self._password_checker.check(stored, password)
-        if not is_right:
-            answer_at = began_s + FAILURE_PAUSE_MS / 1_000  # It hides which credential was tried.
-            await self._refuse_after_pause(call, user, stored, "wrong password", answer_at)
-        return self._verify_and_audit(call, AuthenticatedUser(user, "PLAIN", stored))
+        has_sha_256 = self._authenticator.credential_of(user, SHA_256) is not None
+        credential = self._credential_or_decoy(user, SHA_256 if has_sha_256 else SHA_512)
+        is_correct, began_s = await self._password_checker.check(credential, password)
+        if not is_correct:
+            respond_at_s = (
+                began_s + FAILURE_PAUSE_MS / 1_000
+            )  # It hides which credential was tried.
+            await self._refuse_after_pause(call, user, credential, "wrong password", respond_at_s)
+        return self._verify_and_audit(call, AuthenticatedUser(user, "PLAIN", credential))
 
     async def log_in_by_token(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         """Log in with an API key, JWT or session token that a client sends once for its connection."""
@@ -241,32 +243,39 @@ class LoginService:
         return identity
 
     async def _refuse_after_pause(
-        self, call: IncomingCall, user: str, tried: ScramCredential, why: str, answer_at: float
+        self,
+        call: IncomingCall,
+        user: str,
+        tried_credential: ScramCredential,
+        reason: str,
+        respond_at_s: float,
     ) -> NoReturn:
-        if self._authenticator.credential_of(user, tried.mechanism) is None:
+        if self._authenticator.credential_of(user, tried_credential.mechanism) is None:
             # The name is not logged: it may be a password, mistyped.
             user = ""
-            why = "no user of that name has a password"
-        refusal = self._authenticator.audit_and_build_login_error(call, why, user)
-        await asyncio.sleep(answer_at - asyncio.get_running_loop().time())
+            reason = "no user of that name has a password"
+        refusal = self._authenticator.audit_and_build_login_error(call, reason, user)
+        await asyncio.sleep(respond_at_s - asyncio.get_running_loop().time())
         raise refusal from None
 
     async def _run_scram_exchange(self, stream: ServerStream) -> LoginResponse:
-        first = decode_request(LoginRequest, await stream.receive() or b"")
-        if (mechanism := first.mechanism) not in MECHANISMS:
+        first_request = decode_request(LoginRequest, await stream.receive() or b"")
+        if (mechanism := first_request.mechanism) not in MECHANISMS:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"mechanism is {mechanism[:20]!r}, it must be {' or '.join(MECHANISMS)}",
             )
-        challenge = self.start_scram(stream.call, mechanism, first.message)
+        challenge = self.start_scram(stream.call, mechanism, first_request.message)
         await stream.send(LoginResponse(message=challenge.message).SerializeToString())
-        second = decode_request(LoginRequest, await stream.receive() or b"")
-        identity, final = await self.finish_scram(stream.call, challenge, second.message)
+        final_request = decode_request(LoginRequest, await stream.receive() or b"")
+        identity, server_final = await self.finish_scram(
+            stream.call, challenge, final_request.message
+        )
         lifetime_ms = self._settings.current.session_lifetime_ms
         token = self._authenticator.issue_session_token(
             identity.user, challenge.credential, lifetime_ms
         )
-        return LoginResponse(message=final, session_token=token, lifetime_ms=lifetime_ms)
+        return LoginResponse(message=server_final, session_token=token, lifetime_ms=lifetime_ms)
 
 
 def _failure_pause_end_s() -> float:

@@ -50,14 +50,16 @@ class PasswordChecker:
         """The waiting checks. The login slots bound their number."""
         self._is_running = False
 
-    async def check(self, stored: ScramCredential, password: str) -> tuple[bool, float]:
+    async def check(self, credential: ScramCredential, password: str) -> tuple[bool, float]:
         """Return whether the password is correct, and the event loop time at which its check began.
 
         The caller uses that time to make every failed login take equally long.
         """
-        signed = f"{stored.stored_key.hex()}:{password}".encode()
-        mac = hashlib.blake2b(signed, key=self._mac_key, digest_size=32).digest()
-        check = _PasswordCheck(stored, password, mac, asyncio.get_running_loop().create_future())
+        mac_input = f"{credential.stored_key.hex()}:{password}".encode()
+        mac = hashlib.blake2b(mac_input, key=self._mac_key, digest_size=32).digest()
+        check = _PasswordCheck(
+            credential, password, mac, asyncio.get_running_loop().create_future()
+        )
         self._pending_checks.append(check)
         if not self._is_running:
             self._is_running = True
@@ -81,13 +83,13 @@ class PasswordChecker:
     async def _check_next_batch(self) -> None:
         began_s = asyncio.get_running_loop().time()
         checks = []
-        unknown: list[_PasswordCheck] = []
-        while self._pending_checks and len(unknown) < HASHES_PER_JOB:
+        uncached_checks: list[_PasswordCheck] = []
+        while self._pending_checks and len(uncached_checks) < HASHES_PER_JOB:
             checks.append(check := self._pending_checks.popleft())
             if check.mac not in self._accepted_password_macs:
-                unknown.append(check)
-        if unknown:
-            for mac in await self._worker.run(partial(_macs_of_correct_passwords, unknown)):
+                uncached_checks.append(check)
+        if uncached_checks:
+            for mac in await self._worker.run(partial(_macs_of_correct_passwords, uncached_checks)):
                 self._accepted_password_macs[mac] = None
         for check in checks:
             if not check.result.done():
@@ -97,9 +99,11 @@ class PasswordChecker:
 
 
 def _macs_of_correct_passwords(checks: list[_PasswordCheck]) -> list[bytes]:
-    return [each.mac for each in checks if _is_correct_password(each.stored, each.password)]
+    return [check.mac for check in checks if _is_correct_password(check.stored, check.password)]
 
 
-def _is_correct_password(stored: ScramCredential, password: str) -> bool:
-    derived = derive_credential(stored.mechanism, password, stored.salt, stored.iterations)
-    return hmac.compare_digest(derived.stored_key, stored.stored_key)
+def _is_correct_password(stored_credential: ScramCredential, password: str) -> bool:
+    derived_credential = derive_credential(
+        stored_credential.mechanism, password, stored_credential.salt, stored_credential.iterations
+    )
+    return hmac.compare_digest(derived_credential.stored_key, stored_credential.stored_key)

@@ -93,23 +93,23 @@ class UserPermit(Permit):
 
         The method's `AccessRule` says which fields name resources, and which permission each needs.
         """
-        for right in self._rule.permissions:
-            if resources := _resources_needing_permission(right, request):
-                self.check(right, resources)
-                self._checked_resources_by_permission[right] = resources
+        for permission in self._rule.permissions:
+            if resources := _resources_needing_permission(permission, request):
+                self.check(permission, resources)
+                self._checked_resources_by_permission[permission] = resources
 
     def recheck_permissions(self) -> None:
         """Repeat the call's permission checks with the current ACLs, and raise if one now fails."""
-        for right, resources in self._checked_resources_by_permission.items():
-            self.check(right, resources)
+        for permission, resources in self._checked_resources_by_permission.items():
+            self.check(permission, resources)
         if self._on_policy_changed is not None:
             self._on_policy_changed()
 
     def audit_denial(self, denial: StreamlogError) -> None:
         """Write a denial to this node's audit log, after another node refused the forwarded call."""
         principal = USER_PREFIX + self.identity.user
-        why = denial.message.removeprefix(f"{principal} ")
-        self._audit.record_refusal("access_denied", self._call, principal, why)
+        reason = denial.message.removeprefix(f"{principal} ")
+        self._audit.record_refusal("access_denied", self._call, principal, reason)
 
     @property
     def _per_resource_permission(self) -> RequiredPermission:
@@ -121,13 +121,13 @@ class UserPermit(Permit):
         assert self._rule.per_entry_permission is not None
         return self._rule.per_entry_permission
 
-    def check(self, right: RequiredPermission, resources: Iterable[str | int]) -> None:
+    def check(self, permission: RequiredPermission, resources: Iterable[str | int]) -> None:
         """Raise PERMISSION_DENIED unless the user has the permission on each of the resources."""
         state = self._view.state
         for resource in resources:
             if (name := self._name_of(resource)) is not None:
-                if not self._has_permission(right, name):
-                    raise self._audit_and_build_denial(right, resource)
+                if not self._has_permission(permission, name):
+                    raise self._audit_and_build_denial(permission, resource)
             elif state is None or int(resource) >= state.next_topic_id:
                 # The handler might learn the id a moment later. It reports deleted ids itself.
                 raise StreamlogError(
@@ -142,66 +142,78 @@ class UserPermit(Permit):
         topic = self._view.topic_by_id(resource)
         return None if topic is None else topic.name
 
-    def _has_permission(self, right: RequiredPermission, name: str) -> bool:
+    def _has_permission(self, permission: RequiredPermission, name: str) -> bool:
         policy = self._view.policy
         if policy.identity_for_caches is not self._cached_policy_token:
             self._cached_policy_token = policy.identity_for_caches
             self._allowed_resources = set()
             self._principals = policy.principals_of(self.identity.user, self.identity.given_roles)
         return policy.decide(
-            self._principals, right.operation, right.resource_type, name, prefixed=right.is_pattern
+            self._principals,
+            permission.operation,
+            permission.resource_type,
+            name,
+            prefixed=permission.is_pattern,
         ).allowed
 
     def _audit_and_build_denial(
-        self, right: RequiredPermission, resource: str | int
+        self, permission: RequiredPermission, resource: str | int
     ) -> StreamlogError:
         if (name := self._name_of(resource)) is None:
             return StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {resource}")
         name = redact_and_truncate(name, NAME_CHARACTERS_MAX)
         principal = USER_PREFIX + self.identity.user
-        what = describe_resource(right.resource_type, name, prefixed=right.is_pattern)
-        denied = f"may not {right.operation.name}"
-        self._audit.record_refusal("access_denied", self._call, principal, f"{denied} {what}")
+        resource_text = describe_resource(
+            permission.resource_type, name, prefixed=permission.is_pattern
+        )
+        denial_text = f"may not {permission.operation.name}"
+        self._audit.record_refusal(
+            "access_denied", self._call, principal, f"{denial_text} {resource_text}"
+        )
         if isinstance(resource, int):
             name = ""
-            what = f"the topic with the id {resource}"
-        elif right.resource_type is ResourceType.MQTT_TOPIC:
-            what += routing_key_hint(name)
-        because = ", which its pattern may match" if right.is_pattern else ""
+            resource_text = f"the topic with the id {resource}"
+        elif permission.resource_type is ResourceType.MQTT_TOPIC:
+            resource_text += routing_key_hint(name)
+        pattern_note = ", which its pattern may match" if permission.is_pattern else ""
         return StreamlogError(
             Reason.PERMISSION_DENIED,
-            f"{principal} {denied} {what}{because}",
+            f"{principal} {denial_text} {resource_text}{pattern_note}",
             {
                 "principal": principal,
-                "operation": right.operation.name,
-                "resource_type": right.resource_type.name,
+                "operation": permission.operation.name,
+                "resource_type": permission.resource_type.name,
                 "name": name,
             },
         )
 
 
-def require_permission(call: IncomingCall, right: RequiredPermission, name: str) -> None:
-    """Raise PERMISSION_DENIED unless the caller has the permission `right` on the resource `name`.
+def require_permission(call: IncomingCall, permission: RequiredPermission, name: str) -> None:
+    """Raise PERMISSION_DENIED unless the caller has `permission` on the resource `name`.
 
     Handlers call this for permissions that only some requests need, which their access rule cannot list.
     """
     if isinstance(call.permit, UserPermit):
-        call.permit.check(right, (name,))
+        call.permit.check(permission, (name,))
 
 
-def _resources_needing_permission(right: RequiredPermission, request: object) -> list[str | int]:
-    """Return the distinct resource names or topic ids in a request on which `right` must be checked."""
-    if not right.field:
+def _resources_needing_permission(
+    permission: RequiredPermission, request: object
+) -> list[str | int]:
+    """Return the distinct resource names or topic ids in a request on which `permission` must be checked."""
+    if not permission.field:
         return [ANY]
     values: list[Any] = [request]
-    path, _, key = right.field.removesuffix("]").partition("[")
+    path, _, key = permission.field.removesuffix("]").partition("[")
     for name in path.split("."):
         values = [value for message in values for value in _field_values(message, name)]
     if key:
-        values = [each[key] for each in values if each.get(key)]
-    if right.is_pattern:
+        values = [map_field[key] for map_field in values if map_field.get(key)]
+    if permission.is_pattern:
         try:
-            values = [prefix for text in values if text for prefix in literal_prefixes(text)]
+            values = [
+                prefix for pattern in values if pattern for prefix in literal_prefixes(pattern)
+            ]
         except GroupError:
             return []  # The handler refuses it, and says why.
     return list(dict.fromkeys(values))

@@ -93,7 +93,9 @@ class QuotaLinePosition:
     def wait_ms(self) -> int:
         """Return how long this position must wait at the current rate, or 0 if its turn has come."""
         return (
-            math.ceil(1_000 * owed / self._get_rate()) if (owed := self.excess_usage_ahead()) else 0
+            math.ceil(1_000 * excess_usage / self._get_rate())
+            if (excess_usage := self.excess_usage_ahead())
+            else 0
         )
 
 
@@ -111,19 +113,19 @@ class Quotas:
         """Return whether the user has a quota."""
         return self._view.policy.quota_of(user) is not None
 
-    async def take(self, user: str, usage: QuotaKind, amount: int) -> None:
+    async def take(self, user: str, quota_kind: QuotaKind, amount: int) -> None:
         """Wait until the user's earlier usage is within its quota, and then charge `amount` to it."""
-        if not self.rate(user, usage):
+        if not self.rate(user, quota_kind):
             return
-        bucket = self._bucket(user, usage)
+        bucket = self._bucket(user, quota_kind)
         bucket.waiter_count += 1
         try:
             async with bucket.turn_lock:
-                place = self.position_at_end_of_line(user, usage)
-                while pause_ms := min(QUOTA_RECHECK_MS, place.wait_ms()):
+                line_position = self.position_at_end_of_line(user, quota_kind)
+                while pause_ms := min(QUOTA_RECHECK_MS, line_position.wait_ms()):
                     await asyncio.sleep(pause_ms / 1_000)
-                    self.throttled_ms[usage] += pause_ms
-                self.charge(user, usage, amount)
+                    self.throttled_ms[quota_kind] += pause_ms
+                self.charge(user, quota_kind, amount)
         finally:
             bucket.waiter_count -= 1
 

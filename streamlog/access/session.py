@@ -64,8 +64,8 @@ class LoginSession:
         A client certificate determines the user only if a request arrives before any such login.
         """
         if self._identity is not None and self._identity.user != identity.user:
-            why = f"the connection already belongs to {self._identity.user}"
-            raise self._authenticator.audit_and_build_login_error(call, why, identity.user)
+            reason = f"the connection already belongs to {self._identity.user}"
+            raise self._authenticator.audit_and_build_login_error(call, reason, identity.user)
         if self._is_authentication_on:
             self._identity = identity
             self._call_by_method = {}
@@ -104,10 +104,10 @@ class LoginSession:
         """
         self._audit.record_change(call, request, outcome)
 
-    def audit_refusal(self, event: str, method: str, why: str) -> None:
+    def audit_refusal(self, event: str, method: str, reason: str) -> None:
         """Audit a denial that the protocol itself decided, such as an expired Service Bus signature."""
         call = replace(self._connection, method=method)
-        self._audit.record_refusal(event, call, self.user and USER_PREFIX + self.user, why)
+        self._audit.record_refusal(event, call, self.user and USER_PREFIX + self.user, reason)
 
     def call_for_method(self, method: str, rule: AccessRule, client_id: str) -> IncomingCall:
         """Return the `IncomingCall` to pass to a request's handler, with the user and its permissions."""

@@ -78,22 +78,22 @@ class StreamThrottle:
     async def _wait_for_quota(self, usage: QuotaKind, amount: int) -> None:
         await self._quotas.take(self._user, usage, amount)
 
-    async def _wait_and_report_throttling(self, usage: QuotaKind, amount: int) -> None:
+    async def _wait_and_report_throttling(self, quota_kind: QuotaKind, amount: int) -> None:
         now_s = asyncio.get_running_loop().time
-        taking = asyncio.ensure_future(self._wait_for_quota(usage, amount))
-        counted_s = now_s()
+        quota_wait = asyncio.ensure_future(self._wait_for_quota(quota_kind, amount))
+        counted_until_s = now_s()
         try:
-            while not taking.done():
+            while not quota_wait.done():
                 await asyncio.wait(
-                    [taking],
+                    [quota_wait],
                     timeout=(1 + REPORT_INTERVAL_MS - self._unreported_throttle_ms) / 1_000,
                 )
-                before_s, counted_s = counted_s, now_s()
-                self._unreported_throttle_ms += 1_000 * (counted_s - before_s)
+                counted_from_s, counted_until_s = counted_until_s, now_s()
+                self._unreported_throttle_ms += 1_000 * (counted_until_s - counted_from_s)
                 if self._unreported_throttle_ms >= REPORT_INTERVAL_MS:
                     report = ProduceResponse(throttled_ms=round(self._unreported_throttle_ms))
                     self._unreported_throttle_ms = 0
                     await self.send(report.SerializeToString())
-            taking.result()
+            quota_wait.result()
         finally:
-            await cancel_and_wait(taking)
+            await cancel_and_wait(quota_wait)

@@ -72,6 +72,6 @@ def set_replica_counter(count: Callable[[], int]) -> None:
 
     The hook uses the count to allow for the memory of new replicas. It may call `count` on any thread.
     """
-    for each in gc.callbacks:
-        if isinstance(each, _FreezePolicy):
-            each.count_replicas = count
+    for callback in gc.callbacks:
+        if isinstance(callback, _FreezePolicy):
+            callback.count_replicas = count

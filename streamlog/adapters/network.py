@@ -108,13 +108,13 @@ class NodeNetwork:
         """
         if name == CLIENTS_LISTENER:
             return await self._open_client_and_peer_ports(address, services)
-        for each in self._config.listeners:
-            if each.name == name and each.api != GRPC:
+        for listener_config in self._config.listeners:
+            if listener_config.name == name and listener_config.api != GRPC:
                 tls = self.certificates.listener_tls
-                listener = TcpListener(each, services, self._config, self.pool, tls)
+                listener = TcpListener(listener_config, services, self._config, self.pool, tls)
                 await listener.listen(address)
-                if each.api == KAFKA:
-                    self._kafka_addresses[name] = each.advertised or listener.address
+                if listener_config.api == KAFKA:
+                    self._kafka_addresses[name] = listener_config.advertised or listener.address
                 return listener
         return await self._open_grpc_listener(address, services, name)
 
@@ -122,7 +122,7 @@ class NodeNetwork:
         self, address: str, services: Sequence[Service], name: str
     ) -> GrpcListener:
         config = self._config
-        protocols = {each.name: each.protocol for each in config.client_listeners}
+        protocols = {listener.name: listener.protocol for listener in config.client_listeners}
         return await grpc_server.listen(
             address,
             [service for service in services if not service.nodes_only],
@@ -227,19 +227,23 @@ class ClientAndPeerListener:
 
 def _unary_handlers(services: Sequence[Service]) -> dict[str, UnaryHandler]:
     """Return the unary handlers by "/package.Service/Method"."""
-    return {f"/{each.name}/{name}": one for each in services for name, one in each.unary.items()}
+    return {
+        f"/{service.name}/{name}": handler
+        for service in services
+        for name, handler in service.unary.items()
+    }
 
 
 def _stream_handlers(services: Sequence[Service]) -> dict[str, StreamHandler]:
     """Return the handlers by "/package.Service/Method", with unary methods wrapped as streams."""
-    found: dict[str, StreamHandler] = {
+    handlers_by_method: dict[str, StreamHandler] = {
         method: partial(_serve_unary_as_stream, unary)
         for method, unary in _unary_handlers(services).items()
     }
     for service in services:
         for name, stream in service.streams.items():
-            found[f"/{service.name}/{name}"] = stream
-    return found
+            handlers_by_method[f"/{service.name}/{name}"] = stream
+    return handlers_by_method
 
 
 async def _serve_unary_as_stream(handler: UnaryHandler, stream: ServerStream) -> None:

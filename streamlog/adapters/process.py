@@ -83,23 +83,24 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
     Raises:
         TooFewDescriptors: The hard limit is too low.
     """
-    needed = open_files + OTHER_DESCRIPTORS_MIN + (open_connections or CONNECTIONS_MIN)
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard != resource.RLIM_INFINITY and hard < needed:
+    needed_count = open_files + OTHER_DESCRIPTORS_MIN + (open_connections or CONNECTIONS_MIN)
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard_limit != resource.RLIM_INFINITY and hard_limit < needed_count:
         settings = "open.connections or open.files" if open_connections else "open.files"
-        raise TooFewDescriptors(needed, hard, settings)
-    if soft not in {hard, resource.RLIM_INFINITY}:
+        raise TooFewDescriptors(needed_count, hard_limit, settings)
+    if soft_limit not in {hard_limit, resource.RLIM_INFINITY}:
         try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
         except (OSError, ValueError):  # Some systems refuse a soft limit as high as the hard one.
-            if soft < needed:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
-    allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if open_connections or allowed == resource.RLIM_INFINITY:
+            if soft_limit < needed_count:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (needed_count, hard_limit))
+    descriptor_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if open_connections or descriptor_limit == resource.RLIM_INFINITY:
         return open_connections or CONNECTIONS_MAX
-    left = allowed - open_files
+    remaining_count = descriptor_limit - open_files
     return min(
-        CONNECTIONS_MAX, left - max(OTHER_DESCRIPTORS_MIN, left // OTHER_DESCRIPTORS_DIVISOR)
+        CONNECTIONS_MAX,
+        remaining_count - max(OTHER_DESCRIPTORS_MIN, remaining_count // OTHER_DESCRIPTORS_DIVISOR),
     )
 
 
@@ -109,22 +110,24 @@ def count_open_connections(ports: Iterable[int]) -> int:
     gRPC does not report its connections, so they are counted in /proc. This blocks for about 20
     microseconds per open descriptor, and other threads can run for most of that time.
     """
-    count = 0
-    places = {(port,) for port in ports}
+    connection_count = 0
+    port_tuples = {(port,) for port in ports}
     for descriptor in Path("/proc/self/fd").iterdir():
         try:
-            seen = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, fileno=int(descriptor.name))
+            borrowed_socket = socket.socket(
+                socket.AF_INET, socket.SOCK_STREAM, 0, fileno=int(descriptor.name)
+            )
         except OSError:
             continue  # closed meanwhile
         try:
-            local = seen.getsockname()
-            listens = seen.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
-            count += local[1:2] in places and not listens
+            local_address = borrowed_socket.getsockname()
+            is_listening = borrowed_socket.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+            connection_count += local_address[1:2] in port_tuples and not is_listening
         except OSError:
             pass  # not a socket
         finally:
-            seen.detach()  # The descriptor belongs to other code.
-    return count
+            borrowed_socket.detach()  # The descriptor belongs to other code.
+    return connection_count
 
 
 def stop_event_for_signals() -> asyncio.Event:
@@ -155,9 +158,9 @@ def notify_supervisor(state: str) -> None:
     """Send a state such as "READY=1" or "STOPPING=1" to the supervisor, as sd_notify(3) does."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
-        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as to:
-            abstract = address.startswith("@")
-            to.sendto(state.encode(), f"\0{address[1:]}" if abstract else address)
+        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
+            is_abstract = address.startswith("@")
+            notify_socket.sendto(state.encode(), f"\0{address[1:]}" if is_abstract else address)
 
 
 def stop_when_input_closes(stop: asyncio.Event) -> None:

@@ -22,10 +22,10 @@ FILE_BYTES_MAX: Final = 1 << 20
 ContentT = TypeVar("ContentT")
 
 
-def unusable_file_error(key: str, path: str, why: str) -> StreamlogError:
+def unusable_file_error(key: str, path: str, reason: str) -> StreamlogError:
     """Return the INVALID_CONFIG error for an unusable file that the setting `key` names."""
     return StreamlogError(
-        Reason.INVALID_CONFIG, f"{key}: {path} {why}", {"key": key, "value": path}
+        Reason.INVALID_CONFIG, f"{key}: {path} {reason}", {"key": key, "value": path}
     )
 
 
@@ -56,8 +56,8 @@ def _read_and_decode(
         if not content.removeprefix(codecs.BOM_UTF8):
             raise unusable_file_error(key, path, "is empty")
         if secret and mode & (stat.S_IROTH | stat.S_IWOTH):
-            why = f"holds a secret and is open to all users (mode {stat.S_IMODE(mode):o})"
-            raise unusable_file_error(key, path, f"{why}: chmod 600 {shlex.quote(path)}")
+            reason = f"holds a secret and is open to all users (mode {stat.S_IMODE(mode):o})"
+            raise unusable_file_error(key, path, f"{reason}: chmod 600 {shlex.quote(path)}")
         return decode(content)
     except UnusableFile as error:
         raise unusable_file_error(key, path, str(error)) from error

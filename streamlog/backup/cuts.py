@@ -103,11 +103,11 @@ class BackupCutTaker:
         calls.register(
             _READ, pb.ReadCutRequest, lambda _, request: self._captured_states.read_page(request)
         )
-        for each in sources:
+        for coordinators in sources:
             calls.register(
-                _PIN + each.topic.name,
+                _PIN + coordinators.topic.name,
                 PinRequest,
-                partial(self._captured_states.capture_coordinator_state, each),
+                partial(self._captured_states.capture_coordinator_state, coordinators),
             )
         for step in (_DRAIN, _PAUSE, _RESUME):
             calls.register(step, PauseRequest, partial(self._serve_commit_pause_step, step))
@@ -123,29 +123,32 @@ class BackupCutTaker:
             cut_id=self._random.getrandbits(64), taken_at_ms=self._clock.wall_ms()
         )
         pin = partial(self._capture_coordinator_states, cut, request.known)
-        before = await self._cluster.operations.fetch_current_metadata()
+        initial_metadata = await self._cluster.operations.fetch_current_metadata()
         if request.hold_id:
             await self.hold_queue_trimming(pb.HoldQueuesRequest(hold_id=request.hold_id))
-        await pin(before, SCHEDULES_TOPIC)
-        pin_groups = partial(pin, before, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
+        await pin(initial_metadata, SCHEDULES_TOPIC)
+        pin_groups = partial(pin, initial_metadata, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
         bounds = await self._pin_with_commits_paused(
-            cut.cut_id, before, request.excluded, pin_groups
+            cut.cut_id, initial_metadata, request.excluded, pin_groups
         )
 
         metadata = await self._cluster.operations.fetch_current_metadata()
-        included = await _partitions_to_save(metadata, request.excluded)
-        others = await self._fetch_bounds(
-            metadata, [each for each in included if each not in bounds]
+        included_partitions = await _partitions_to_save(metadata, request.excluded)
+        other_bounds = await self._fetch_bounds(
+            metadata,
+            [partition_id for partition_id in included_partitions if partition_id not in bounds],
         )
         is_first_use = any(
-            name in metadata.topics_by_name and name not in before.topics_by_name
+            name in metadata.topics_by_name and name not in initial_metadata.topics_by_name
             for name in (CONSUMER_OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
         )
-        if is_first_use or any(each.has_transactions for each in others.values()):
+        if is_first_use or any(
+            partition_bounds.has_transactions for partition_bounds in other_bounds.values()
+        ):
             raise leader_unavailable_error(
                 "a partition had its first transaction or offset during the cut"
             )
-        earlier = await self._fetch_bounds(
+        earlier_mailbox_bounds = await self._fetch_bounds(
             metadata, _partition_ids_of(metadata.topics_by_name.get(MAILBOXES_TOPIC))
         )
         await pin(
@@ -155,31 +158,37 @@ class BackupCutTaker:
             MESSAGING_TOPIC,
             SESSIONS_TOPIC,
         )
-        latest = await self._cluster.operations.fetch_current_metadata()
-        mailboxes = latest.topics_by_name.get(MAILBOXES_TOPIC)
-        for at, found in (await self._fetch_bounds(latest, _partition_ids_of(mailboxes))).items():
-            found.start = (
-                earlier[at].start if at in earlier else 0
+        latest_metadata = await self._cluster.operations.fetch_current_metadata()
+        mailboxes_topic = latest_metadata.topics_by_name.get(MAILBOXES_TOPIC)
+        for mailbox_partition, mailbox_bounds in (
+            await self._fetch_bounds(latest_metadata, _partition_ids_of(mailboxes_topic))
+        ).items():
+            mailbox_bounds.start = (
+                earlier_mailbox_bounds[mailbox_partition].start
+                if mailbox_partition in earlier_mailbox_bounds
+                else 0
             )  # The pinned chunks may be older.
-            others[at] = found
-        saved = [each for each in metadata.topics.values() if not is_internal(each.name)]
-        topics = _export_topics([*saved, *filter(None, [mailboxes])], bounds | others)
-
-        access = (
-            state_pb2.State(access=entries_to_proto([each])) for each in metadata.access.values()
+            other_bounds[mailbox_partition] = mailbox_bounds
+        saved_topics = [topic for topic in metadata.topics.values() if not is_internal(topic.name)]
+        topics = _export_topics(
+            [*saved_topics, *filter(None, [mailboxes_topic])], bounds | other_bounds
         )
-        for source, pieces in (("topics", topics), ("access", access)):
+
+        access_pieces = (
+            state_pb2.State(access=entries_to_proto([entry])) for entry in metadata.access.values()
+        )
+        for source, pieces in (("topics", topics), ("access", access_pieces)):
             cut.versions[source] = str(cut.cut_id)
             self._captured_states.add(source, cut.cut_id, pieces)
         return cut
 
     async def read_cut(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
         """Return one page of the state that `take_cut` captured, from the node that keeps it."""
-        name, _, number = request.source.partition("/")
-        topic = self._cluster.view.topic(name) if is_internal(name) else None
-        for to in _partition_ids_of(topic):
-            if str(to[1]) == number:
-                return await self._calls.call(to, _READ, request, pb.ReadCutResponse)
+        topic_name, _, partition_number = request.source.partition("/")
+        topic = self._cluster.view.topic(topic_name) if is_internal(topic_name) else None
+        for partition_id in _partition_ids_of(topic):
+            if str(partition_id[1]) == partition_number:
+                return await self._calls.call(partition_id, _READ, request, pb.ReadCutResponse)
         return await self._captured_states.read_page(request)
 
     async def hold_queue_trimming(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
@@ -191,11 +200,11 @@ class BackupCutTaker:
         if view.topic(MESSAGING_TOPIC):  # Otherwise some nodes may be too old to know the call.
             await _call_each_partition(
                 [
-                    to
+                    partition_id
                     for name in (QUEUES_TOPIC, MESSAGING_TOPIC, SESSIONS_TOPIC)
-                    for to in _partition_ids_of(view.topic(name))
+                    for partition_id in _partition_ids_of(view.topic(name))
                 ],
-                lambda to: self._calls.call(to, _HOLD, request, Done),
+                lambda partition_id: self._calls.call(partition_id, _HOLD, request, Done),
             )
         return pb.HoldQueuesResponse()
 
@@ -211,35 +220,47 @@ class BackupCutTaker:
         self,
         cut_id: int,
         metadata: MetadataState,
-        excluded: Sequence[str],
+        excluded_patterns: Sequence[str],
         pin_groups: Callable[[], Awaitable[None]],
     ) -> _BoundsByPartition:
         """Pause transaction commits, and meanwhile capture the state of consumer groups and queues.
 
         Return the offset ranges, read during the pause, of the partitions that have had transactions.
         """
-        coordinators = _partition_ids_of(metadata.topics_by_name.get(TRANSACTIONS_TOPIC))
-        if not coordinators or not (included := await _partitions_to_save(metadata, excluded)):
+        coordinator_partitions = _partition_ids_of(metadata.topics_by_name.get(TRANSACTIONS_TOPIC))
+        if not coordinator_partitions or not (
+            included_partitions := await _partitions_to_save(metadata, excluded_patterns)
+        ):
             await pin_groups()
             return {}
 
         async def tell(step: str) -> None:
             request = PauseRequest(cut_id=cut_id)
             await _call_each_partition(
-                coordinators, lambda to: self._calls.call(to, step, request, Done)
+                coordinator_partitions,
+                lambda partition_id: self._calls.call(partition_id, step, request, Done),
             )
 
         # While a leader is missing, the cut fails here, and delays no commit.
-        pinned = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC))
-        groups = [each for topic in pinned for each in _partition_ids_of(topic)]
-        probed = await self._fetch_bounds(metadata, [*included, *groups], is_probe=True)
+        pinned_topics = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC))
+        group_partitions = [
+            partition_id for topic in pinned_topics for partition_id in _partition_ids_of(topic)
+        ]
+        probed_bounds = await self._fetch_bounds(
+            metadata, [*included_partitions, *group_partitions], is_probe=True
+        )
         await tell(_DRAIN)
         try:
             await tell(_PAUSE)
             await pin_groups()
             return await self._fetch_bounds(
                 metadata,
-                [each for each in included if each in probed and probed[each].has_transactions],
+                [
+                    partition_id
+                    for partition_id in included_partitions
+                    if partition_id in probed_bounds
+                    and probed_bounds[partition_id].has_transactions
+                ],
             )
         finally:
             await tell(_RESUME)
@@ -253,11 +274,13 @@ class BackupCutTaker:
         Applications may create and delete queues all the time, so a retry would fare no better.
         """
         request = BoundsRequest(is_probe=is_probe)
-        found = _BoundsByPartition()
+        bounds_by_partition = _BoundsByPartition()
 
         async def ask(to: PartitionId, *, is_last: bool) -> None:
             try:
-                found[to] = await self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
+                bounds_by_partition[to] = await self._calls.call(
+                    to, _BOUNDS, request, state_pb2.Bounds
+                )
             except StreamlogError:
                 topic = metadata.topics[to[0]]
                 if is_last or metadata.purpose_of(topic) != QUEUE_PURPOSE:
@@ -267,29 +290,39 @@ class BackupCutTaker:
             await _call_each_partition(
                 partitions, partial(ask, is_last=attempt == QUEUE_BOUNDS_ATTEMPTS)
             )
-            if not (failed := [each for each in partitions if each not in found]):
+            if not (
+                failed_partitions := [
+                    partition_id
+                    for partition_id in partitions
+                    if partition_id not in bounds_by_partition
+                ]
+            ):
                 break
             await asyncio.sleep(QUEUE_RETRY_S)
             topics = (await self._cluster.operations.fetch_current_metadata()).topics
-            partitions = [each for each in failed if each[0] in topics]
-        return found
+            partitions = [
+                partition_id for partition_id in failed_partitions if partition_id[0] in topics
+            ]
+        return bounds_by_partition
 
     async def _capture_coordinator_states(
         self,
         cut: pb.TakeCutResponse,
-        known: Mapping[str, str],
+        known_versions: Mapping[str, str],
         metadata: MetadataState,
-        *names: str,
+        *topic_names: str,
     ) -> None:
-        async def pin(to: PartitionId) -> None:
-            name = metadata.topics[to[0]].name
-            source = f"{name}/{to[1]}"
-            request = PinRequest(cut_id=cut.cut_id, known_version=known.get(source, ""))
-            answer = await self._calls.call(to, _PIN + name, request, PinResponse)
-            cut.versions[source] = answer.version
+        async def pin(partition_id: PartitionId) -> None:
+            name = metadata.topics[partition_id[0]].name
+            source = f"{name}/{partition_id[1]}"
+            request = PinRequest(cut_id=cut.cut_id, known_version=known_versions.get(source, ""))
+            response = await self._calls.call(partition_id, _PIN + name, request, PinResponse)
+            cut.versions[source] = response.version
 
-        topics = map(metadata.topics_by_name.get, names)
-        await _call_each_partition([to for topic in topics for to in _partition_ids_of(topic)], pin)
+        topics = map(metadata.topics_by_name.get, topic_names)
+        await _call_each_partition(
+            [partition_id for topic in topics for partition_id in _partition_ids_of(topic)], pin
+        )
 
     async def _serve_commit_pause_step(
         self, step: str, partition: LocalPartition, request: PauseRequest
@@ -311,15 +344,15 @@ async def _call_each_partition(
 
     If a call fails, the others still run, and the first failure is raised at the end.
     """
-    answers: dict[PartitionId, _AnswerT] = {}
+    results_by_partition: dict[PartitionId, _AnswerT] = {}
     failure: StreamlogError | None = None
-    remaining = iter(partitions)
+    remaining_partitions = iter(partitions)
 
     async def work() -> None:
         nonlocal failure
-        for partition in remaining:
+        for partition in remaining_partitions:
             try:
-                answers[partition] = await ask(partition)
+                results_by_partition[partition] = await ask(partition)
             except StreamlogError as error:
                 failure = failure or error
             await asyncio.sleep(0)  # This node's own partitions may answer without waiting.
@@ -327,49 +360,55 @@ async def _call_each_partition(
     await asyncio.gather(*(work() for _ in partitions[:CONCURRENT_PARTITIONS_MAX]))
     if failure is not None:
         raise failure
-    return answers
+    return results_by_partition
 
 
 def _check_exclusion_patterns(patterns: Sequence[str]) -> None:
-    longest = max(map(len, patterns), default=0)
-    if len(patterns) > EXCLUDE_PATTERNS_MAX or longest > PATTERN_CHARACTERS_MAX:
+    longest_length = max(map(len, patterns), default=0)
+    if len(patterns) > EXCLUDE_PATTERNS_MAX or longest_length > PATTERN_CHARACTERS_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"{len(patterns)} patterns of up to {longest} characters exclude topics, and at most"
+            f"{len(patterns)} patterns of up to {longest_length} characters exclude topics, and at most"
             f" {EXCLUDE_PATTERNS_MAX} of {PATTERN_CHARACTERS_MAX} characters are allowed",
         )
 
 
 def _partition_ids_of(topic: Topic | None) -> list[PartitionId]:
-    return [(each.topic_id, each.number) for each in topic.partitions] if topic else []
+    return (
+        [(partition.topic_id, partition.number) for partition in topic.partitions] if topic else []
+    )
 
 
 async def _partitions_to_save(
-    metadata: MetadataState, excluded: Sequence[str]
+    metadata: MetadataState, excluded_patterns: Sequence[str]
 ) -> list[PartitionId]:
     """Return the partitions that a backup saves: those of all topics but excluded and internal ones.
 
     A topic whose restore has not finished is left out too, so that it cannot pass for a complete one.
     """
-    found = []
+    partition_ids = []
     for count, topic in enumerate(metadata.topics.values(), start=1):
-        is_excluded = any(fnmatchcase(topic.name, pattern) for pattern in excluded)
+        is_excluded = any(fnmatchcase(topic.name, pattern) for pattern in excluded_patterns)
         if not (is_excluded or is_internal(topic.name) or topic.config.restore_in_progress):
-            found += _partition_ids_of(topic)
+            partition_ids += _partition_ids_of(topic)
         if count % CONCURRENT_PARTITIONS_MAX == 0:
             await asyncio.sleep(0)
-    return found
+    return partition_ids
 
 
 def _export_topics(
     topics: Iterable[Topic], bounds: _BoundsByPartition
 ) -> Iterator[state_pb2.State]:
-    for topic in sorted(topics, key=lambda each: each.name):
-        saved = state_pb2.Topic(
+    for topic in sorted(topics, key=lambda topic: topic.name):
+        saved_topic = state_pb2.Topic(
             name=topic.name,
             topic_id=topic.topic_id,
             settings=dict(topic.overrides),
             replication_factor=len(topic.partitions[0].replicas),
-            partitions=[bounds[each] for each in _partition_ids_of(topic) if each in bounds],
+            partitions=[
+                bounds[partition_id]
+                for partition_id in _partition_ids_of(topic)
+                if partition_id in bounds
+            ],
         )
-        yield state_pb2.State(topics=[saved])
+        yield state_pb2.State(topics=[saved_topic])

@@ -72,11 +72,11 @@ class ErasureMachine(StateMachine[ErasureListState, Erasure, Erasure]):
     ) -> ErasureListState:
         entries = (*state.entries, _serialize_entry(record))
         size_bytes = state.size_bytes + len(entries[-1])
-        first = 0
-        while size_bytes > BYTES_MAX or len(entries) - first > ENTRIES_MAX:
-            size_bytes = size_bytes - len(entries[first])
-            first = first + 1
-        return ErasureListState(entries[first:], size_bytes, record.number)
+        first_kept_index = 0
+        while size_bytes > BYTES_MAX or len(entries) - first_kept_index > ENTRIES_MAX:
+            size_bytes = size_bytes - len(entries[first_kept_index])
+            first_kept_index = first_kept_index + 1
+        return ErasureListState(entries[first_kept_index:], size_bytes, record.number)
 
     def encode(self, record: Erasure) -> bytes:
         return record.SerializeToString(deterministic=True)
@@ -115,7 +115,7 @@ class _ErasureCoordinator(PartitionCoordinator[ErasureListState, Erasure, Erasur
         return _NoLeaderState()
 
     def update_leader_state(
-        self, leading: _NoLeaderState, records: Sequence[Erasure], state: ErasureListState
+        self, leader_state: _NoLeaderState, records: Sequence[Erasure], state: ErasureListState
     ) -> None:
         pass
 
@@ -193,9 +193,12 @@ class ErasureRecorder(CoordinatorForwarder[_ErasureCoordinator]):
         try:
             await self._call_coordinator(await self._partition_of(""), _METHOD, erasure, Done)
         except StreamlogError as error:
-            why = "the erasure has begun, but repeat it later so that backups learn of it"
+            retry_advice = "the erasure has begun, but repeat it later so that backups learn of it"
             raise StreamlogError(
-                error.reason, f"{why}: {error.message}", error.metadata, retry_after_ms=1_000
+                error.reason,
+                f"{retry_advice}: {error.message}",
+                error.metadata,
+                retry_after_ms=1_000,
             ) from error
 
     async def _serve_record_erasure(self, partition: LocalPartition, erasure: Erasure) -> Done:

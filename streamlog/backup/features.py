@@ -37,19 +37,19 @@ def newest_feature_used(state: State) -> BackupFeature | None:
 
     Raises StreamlogError if the state is invalid.
     """
-    return max(_features_used_by(state), key=lambda each: each.version, default=None)
+    return max(_features_used_by(state), key=lambda feature: feature.version, default=None)
 
 
 def _features_used_by(state: State) -> Iterator[BackupFeature]:
     if state.access:
         for name, version in required_access_features(entries_from_proto(state.access)):
             yield BackupFeature(name, version, "access")
-    for data in state.messaging:
-        for name, version in features_of_entry(decode_saved_entry(data)):
+    for encoded_entry in state.messaging:
+        for name, version in features_of_entry(decode_saved_entry(encoded_entry)):
             yield BackupFeature(name, version, "messaging")
     if state.hub:
         yield BackupFeature("MQTT sessions and retained messages", VERSION_WITH_MQTT, "messaging")
-    if any(each.HasField("chunk") for each in state.hub):
+    if any(hub_piece.HasField("chunk") for hub_piece in state.hub):
         yield BackupFeature(
             "the backlogs of MQTT sessions on disk", VERSION_WITH_MAILBOXES_ON_DISK, "messaging"
         )

@@ -53,10 +53,12 @@ async def read_partition_bounds(partition: LocalPartition, request: BoundsReques
         has_transactions=partition.log.records.transactions is not None,
         size_bytes=partition.log.size_bytes + partition.log.remote_bytes,
     )
-    for each in partition.transactions.table().open.values():
-        if (first := partition.creation.offset_at(each.position)) < bounds.end:
+    for transaction in partition.transactions.table().open.values():
+        if (first_offset := partition.creation.offset_at(transaction.position)) < bounds.end:
             bounds.unfinished.add(
-                producer_id=each.producer_id, position=each.position, first_offset=first
+                producer_id=transaction.producer_id,
+                position=transaction.position,
+                first_offset=first_offset,
             )
     return bounds
 
@@ -80,12 +82,20 @@ async def read_frames(
         )
     if offset < partition.first_offset() or offset >= partition.readable_end:
         return
-    table = partition.transactions.table()
+    transaction_table = partition.transactions.table()
     # An abort marker that the cut saw may have been truncated, so what is open now is hidden too.
-    begins = {each.producer_id: int(each.position) for each in table.open.values()}
-    begins |= {each.producer_id: each.position for each in bounds.unfinished}
+    begins_by_producer = {
+        transaction.producer_id: int(transaction.position)
+        for transaction in transaction_table.open.values()
+    }
+    begins_by_producer |= {
+        transaction.producer_id: transaction.position for transaction in bounds.unfinished
+    }
     end = Position(bounds.end_position)
-    unfinished = {key: (AbortedRange(end, Position(begin)),) for key, begin in begins.items()}
+    unfinished_ranges = {
+        producer_id: (AbortedRange(end, Position(begin)),)
+        for producer_id, begin in begins_by_producer.items()
+    }
     answer.compacted_below = partition.compaction_required_below
     try:
         frames = await partition.read(offset, READ_BYTES, uncommitted=True)
@@ -93,23 +103,29 @@ async def read_frames(
         return
     if records is not partition.log.records:
         raise leader_unavailable_error(f"the replica of partition {partition.number} was replaced")
-    order = records.last_cleaning_order
-    moved_history_end = min(records.remote_end, partition.creation.offset_at(order.rewrite_below))
+    cleaning_order = records.last_cleaning_order
+    moved_history_end = min(
+        records.remote_end, partition.creation.offset_at(cleaning_order.rewrite_below)
+    )
     if offset < max(records.history.end_offset, moved_history_end):
         # The cleaner may have carried out the whole order, but it never passes an open transaction.
-        oldest = partition.transactions.table().oldest
-        cleaned = min(order.rewrite_below, oldest.position) if oldest else order.rewrite_below
-        answer.cleaned_below = max(
-            partition.creation.offset_at(cleaned), records.history.end_offset
+        oldest_transaction = partition.transactions.table().oldest
+        cleaned_position = (
+            min(cleaning_order.rewrite_below, oldest_transaction.position)
+            if oldest_transaction
+            else cleaning_order.rewrite_below
         )
-        answer.tombstones_below = order.tombstones_below
+        answer.cleaned_below = max(
+            partition.creation.offset_at(cleaned_position), records.history.end_offset
+        )
+        answer.tombstones_below = cleaning_order.tombstones_below
     # A frame of the history has no position, and is never aborted.
     if format_.read_header(frames).slot_bits == partition.creation.slot_bits:
-        frames = table.hide_aborted_records(frames)
-        if unfinished:
-            frames = LogTransactions(aborted=unfinished, aborted_end=end).hide_aborted_records(
-                frames
-            )
+        frames = transaction_table.hide_aborted_records(frames)
+        if unfinished_ranges:
+            frames = LogTransactions(
+                aborted=unfinished_ranges, aborted_end=end
+            ).hide_aborted_records(frames)
     answer.frames = frames
 
 
@@ -134,13 +150,13 @@ async def restore_frames(
             answer.end = partition.readable_end
             return
     await partition.last_offset()
-    if (committed := partition.when_position_committed(partition.log.end.end)) is not None:
-        await committed
+    if (commit_future := partition.when_position_committed(partition.log.end.end)) is not None:
+        await commit_future
     if request.finish:
         await partition.trim(Offset(request.start), is_exact=True)
         if request.has_holes:  # Lag and queues expect holes only where the cleaner has been.
             await partition.orders.issue_order(
-                lambda last: replace(last, rewrite_below=last.position)
+                lambda last_order: replace(last_order, rewrite_below=last_order.position)
             )
     answer.end = partition.readable_end
 
@@ -158,36 +174,40 @@ def _validate_restored_batches(frames: bytes, topic_id: int, partition: int) -> 
     The check is as thorough as that of compaction, which would otherwise fail on them later.
     """
     drafts: list[BatchDraft] = []
-    checked = 0
-    end = None
+    checked_end_offset = 0
+    previous_end_offset = None
     keep_all = Rules(Offset(0))
     try:
-        for at, header in format_.iterate_frames(frames):
-            format_.check_frame(frames, at, header)
-            _check_header(header, at, end, len(drafts))
-            if header.base_offset >= checked:
-                checked = keep_all.end_if_all_kept(frames[at:]) or 0
+        for byte_position, header in format_.iterate_frames(frames):
+            format_.check_frame(frames, byte_position, header)
+            _check_header(header, byte_position, previous_end_offset, len(drafts))
+            if header.base_offset >= checked_end_offset:
+                checked_end_offset = keep_all.end_if_all_kept(frames[byte_position:]) or 0
             drafts.append(
-                _draft_from_saved_batch(header, header.payload(frames, at), topic_id, partition)
+                _draft_from_saved_batch(
+                    header, header.payload(frames, byte_position), topic_id, partition
+                )
             )
-            end = header.end_offset
+            previous_end_offset = header.end_offset
     except (CorruptFrame, MalformedPayload) as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
     return drafts
 
 
-def _check_header(header: BatchHeader, at: int, expected: int | None, count: int) -> None:
-    if expected not in (None, header.base_offset):
-        why = f"it begins at offset {header.base_offset}, and the one before it ends at {expected}"
+def _check_header(
+    header: BatchHeader, byte_position: int, expected_offset: int | None, frame_count: int
+) -> None:
+    if expected_offset not in (None, header.base_offset):
+        reason = f"it begins at offset {header.base_offset}, and the one before it ends at {expected_offset}"
     elif not 1 <= header.version <= format_.NEWEST_FORMAT_VERSION or header.is_encrypted:
-        why = f"its format is {header.format_and_flags:#x}, which this release cannot read"
+        reason = f"its format is {header.format_and_flags:#x}, which this release cannot read"
     elif header.span > BATCH_OFFSETS_MAX or header.end_offset > OFFSET_MAX:
-        why = f"it takes {header.span} offsets up to {header.end_offset}, and may take 2^30 up to 2^50"
-    elif count == FRAMES_MAX:
-        why = f"one call takes at most {FRAMES_MAX} frames"
+        reason = f"it takes {header.span} offsets up to {header.end_offset}, and may take 2^30 up to 2^50"
+    elif frame_count == FRAMES_MAX:
+        reason = f"one call takes at most {FRAMES_MAX} frames"
     else:
         return
-    raise CorruptFrame(at, why)
+    raise CorruptFrame(byte_position, reason)
 
 
 def _draft_from_saved_batch(

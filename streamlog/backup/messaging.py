@@ -28,32 +28,32 @@ from streamlog.model.messaging.entries import (
 )
 
 
-def export_messaging_catalog(stored: CatalogState) -> Iterator[State]:
+def export_messaging_catalog(catalog_state: CatalogState) -> Iterator[State]:
     """Yield virtual hosts, exchanges, queues and bindings, and then MQTT state, for a backup.
 
     An entry that is not saved yields an empty piece, so that each step of the iterator is quick.
     """
-    for bucket in stored.buckets:
-        for data in bucket.values():
-            entry = decode_entry(data)
+    for bucket in catalog_state.buckets:
+        for encoded_entry in bucket.values():
+            entry = decode_entry(encoded_entry)
             if isinstance(entry, CatalogBinding) and entry.kind == QUEUE:
                 key = entry_key(CatalogQueue(entry.vhost, entry.destination))
-                entry = decode_entry(stored.buckets[key[0]][key])
-            yield State(messaging=[data] if _belongs_in_backup(entry) else [])
-    nothing = State()
-    for piece in backup_pieces(stored):
-        yield nothing if piece is None else State(hub=[piece])
+                entry = decode_entry(catalog_state.buckets[key[0]][key])
+            yield State(messaging=[encoded_entry] if _belongs_in_backup(entry) else [])
+    empty_piece = State()
+    for hub_piece in backup_pieces(catalog_state):
+        yield empty_piece if hub_piece is None else State(hub=[hub_piece])
 
 
-async def restore_catalog(core: MessagingCore, saved: Sequence[bytes]) -> None:
+async def restore_catalog(core: MessagingCore, saved_entries: Sequence[bytes]) -> None:
     """Declare the virtual hosts, exchanges, queues and bindings of a backup. Raises StreamlogError.
 
     Each entry must come after the entries that it depends on.
     """
-    entries = list(map(decode_saved_entry, saved))
+    entries = list(map(decode_saved_entry, saved_entries))
     await core.current_topology()
-    for _, alike in groupby(entries, type):
-        commands = (core.mirror.execute(ACTION_DECLARE, each) for each in alike)
+    for _, same_type_entries in groupby(entries, type):
+        commands = (core.mirror.execute(ACTION_DECLARE, entry) for entry in same_type_entries)
         for result in await asyncio.gather(*commands, return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
@@ -76,9 +76,11 @@ def decode_saved_entry(data: bytes) -> CatalogEntry:
         entry = decode_entry(data)
         arguments = json.loads(getattr(entry, "arguments", "{}"))
     except (DecodeError, ValueError) as error:
-        why = f"a saved entry of the messaging catalog cannot be read: {error}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why) from None
+        error_message = f"a saved entry of the messaging catalog cannot be read: {error}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message) from None
     if not (_belongs_in_backup(entry) and isinstance(arguments, dict)):
-        why = f"{entry!r:.300} is not a valid virtual host, exchange, stored queue or binding"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"{entry!r:.300} is not a valid virtual host, exchange, stored queue or binding"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return entry

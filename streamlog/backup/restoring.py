@@ -90,17 +90,19 @@ class StateRestorer:
         """
         state = parse(State, request.state)
         state.ClearField("access")  # AlterAccess restores those entries.
-        if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
-            why = f"{count} pieces of state in one call, at most {PIECES_MAX} are allowed"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if (piece_count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
+            error_message = (
+                f"{piece_count} pieces of state in one call, at most {PIECES_MAX} are allowed"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         topics = (await self._cluster.operations.fetch_current_metadata()).topics
         if feature := newest_feature_used(state):
             require_cluster_version(self._cluster.view, feature.name, feature.version)
-        shares: defaultdict[PartitionId, State] = defaultdict(State)
+        states_by_partition: defaultdict[PartitionId, State] = defaultdict(State)
 
         async def share_of(coordinators: CoordinatorSet[Any], key: str) -> State:
             topic = await coordinators.topic.get_or_create()
-            return shares[topic.topic_id, partition_of(key, len(topic.partitions))]
+            return states_by_partition[topic.topic_id, partition_of(key, len(topic.partitions))]
 
         for group in state.groups:
             (await share_of(self._groups, group.name)).groups.append(group)
@@ -111,12 +113,12 @@ class StateRestorer:
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {change.topic_id}")
             check_not_internal(name := topics[change.topic_id].name)
             (await share_of(self._schedules, name)).scheduled.append(change)
-        for piece in state.schemas:
-            (await share_of(self._registry, "")).schemas.append(piece)
+        for registry_snapshot in state.schemas:
+            (await share_of(self._registry, "")).schemas.append(registry_snapshot)
         for erasure in state.erasures:
             (await share_of(self._erasures, "")).erasures.append(erasure)
-        for to, share in shares.items():
-            await self._calls.call(to, _METHOD, share, Done)
+        for partition_id, partition_state in states_by_partition.items():
+            await self._calls.call(partition_id, _METHOD, partition_state, Done)
         if state.messaging:
             await restore_catalog(self._messaging, state.messaging)
         if state.hub:
@@ -127,11 +129,11 @@ class StateRestorer:
                 await hub_clients[hub].call(_HUB_METHOD, State(hub=pieces), Done)
         return RestoreStateResponse()
 
-    async def _restore_mqtt_state_in_hub(self, at: LocalPartition, state: State) -> Done:
+    async def _restore_mqtt_state_in_hub(self, partition: LocalPartition, state: State) -> Done:
         await (
             self._cluster.operations.fetch_current_metadata()
         )  # The hub must know the restored users.
-        await restore_backup_pieces(self._messaging.hub_runner.running_hub(at), state.hub)
+        await restore_backup_pieces(self._messaging.hub_runner.running_hub(partition), state.hub)
         return Done()
 
     async def _store_at_coordinator(self, partition: LocalPartition, state: State) -> Done:
@@ -140,8 +142,8 @@ class StateRestorer:
         for queue in state.queues:
             await self._queues.coordinator_on(partition).execute(change_from_backup(queue))
         if metadata.cluster_version < VERSION_WITH_UNCHECKED_DEFAULTS:
-            for piece in state.schemas:
-                await self._check_and_restore_schema(partition, piece)
+            for registry_snapshot in state.schemas:
+                await self._check_and_restore_schema(partition, registry_snapshot)
             state.ClearField("schemas")
         commands: list[Awaitable[object]] = []
         for group in state.groups:
@@ -158,11 +160,13 @@ class StateRestorer:
             add = partial(decisions.add_message, change.topic_id, change.added)
             commands.append(self._schedules.coordinator_on(partition).execute(add))
         commands += (
-            self._registry.coordinator_on(partition).execute(partial(restore_schemas, piece))
-            for piece in state.schemas
+            self._registry.coordinator_on(partition).execute(
+                partial(restore_schemas, registry_snapshot)
+            )
+            for registry_snapshot in state.schemas
         )
         commands += (
-            self._erasures.coordinator_on(partition).execute(each) for each in state.erasures
+            self._erasures.coordinator_on(partition).execute(erasure) for erasure in state.erasures
         )
         # The commands are decided in this order, and share their fsyncs.
         for result in await asyncio.gather(*commands, return_exceptions=True):
@@ -171,24 +175,29 @@ class StateRestorer:
         return Done()
 
     async def _check_and_restore_schema(
-        self, partition: LocalPartition, piece: RegistrySnapshot
+        self, partition: LocalPartition, registry_snapshot: RegistrySnapshot
     ) -> None:
         """Restore one part of the schema registry, after checking that all nodes can parse its schema.
 
         The earlier parts must be restored already, because the schema may refer to them.
         """
         registry = self._registry.coordinator_on(partition)
-        for each in piece.schemas:
-            if each.schema.schema_type == SCHEMA_TYPE_AVRO:
+        for stored_schema in registry_snapshot.schemas:
+            if stored_schema.schema.schema_type == SCHEMA_TYPE_AVRO:
                 source = resolve_proposed_schema(
-                    await registry.current_state(), each.schema, include_deleted=True
+                    await registry.current_state(), stored_schema.schema, include_deleted=True
                 )
                 await check_parsable_by_all_nodes(self._cluster.view, self._registry.parser, source)
-        await registry.execute(partial(restore_schemas, piece))
+        await registry.execute(partial(restore_schemas, registry_snapshot))
 
 
-def _to_offset_to_commit(saved: GroupOffset) -> OffsetToCommit:
-    partition = TopicPartition(TopicId(saved.topic_id), PartitionNumber(saved.partition))
+def _to_offset_to_commit(saved_offset: GroupOffset) -> OffsetToCommit:
+    partition = TopicPartition(
+        TopicId(saved_offset.topic_id), PartitionNumber(saved_offset.partition)
+    )
     return OffsetToCommit(
-        partition, CommittedOffset(saved.offset), saved.leader_term, saved.metadata
+        partition,
+        CommittedOffset(saved_offset.offset),
+        saved_offset.leader_term,
+        saved_offset.metadata,
     )

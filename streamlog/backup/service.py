@@ -47,8 +47,8 @@ class BackupService:
             def checked(call: IncomingCall, request: RequestT) -> Awaitable[Message]:
                 assert self._view.state is not None
                 if (version := self._view.state.cluster_version) < VERSION_WITH_RESTORE:
-                    why = version_needed_message("backups", VERSION_WITH_RESTORE, version)
-                    raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+                    error_message = version_needed_message("backups", VERSION_WITH_RESTORE, version)
+                    raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
                 return method(call, request)
 
             return handlers.unary_with_call(kind, checked)
@@ -70,9 +70,11 @@ class BackupService:
     async def _read_frames(
         self, call: IncomingCall, request: pb.ReadFramesRequest
     ) -> pb.ReadFramesResponse:
-        blank = pb.ReadFramesResponse(topic_id=request.topic_id, partition=request.partition)
+        empty_response = pb.ReadFramesResponse(
+            topic_id=request.topic_id, partition=request.partition
+        )
         return await answer_from_local_leader(
-            self._partitions.for_call(call), blank, partial(frames.read_frames, request)
+            self._partitions.for_call(call), empty_response, partial(frames.read_frames, request)
         )
 
     async def _restore_frames(
@@ -82,9 +84,11 @@ class BackupService:
             topic = self._view.topic_by_id(request.topic_id)
             # Without dense offsets, an election would take the offset of a record.
             if topic is None or not (topic.config.restore_in_progress and topic.slot_bits):
-                why = f"the topic with the id {request.topic_id} is not being restored"
-                raise StreamlogError(Reason.INVALID_REQUEST, why)
+                error_message = f"the topic with the id {request.topic_id} is not being restored"
+                raise StreamlogError(Reason.INVALID_REQUEST, error_message)
             await frames.restore_frames(request, self._worker, partition, answer)
 
-        blank = pb.RestoreFramesResponse(topic_id=request.topic_id, partition=request.partition)
-        return await answer_from_local_leader(self._partitions.for_call(call), blank, fill)
+        empty_response = pb.RestoreFramesResponse(
+            topic_id=request.topic_id, partition=request.partition
+        )
+        return await answer_from_local_leader(self._partitions.for_call(call), empty_response, fill)

@@ -72,8 +72,8 @@ class CapturedBackupStates:
         """
         coordinator = coordinators.coordinator_on(partition)
         name = coordinators.topic.name
-        state, applied = await coordinator.read(lambda state: (state, coordinator.applied_end))
-        version = f"{partition.topic_id}.{recovery_epoch_of(coordinator.term)}.{applied}"
+        state, applied_end = await coordinator.read(lambda state: (state, coordinator.applied_end))
+        version = f"{partition.topic_id}.{recovery_epoch_of(coordinator.term)}.{applied_end}"
         if version != request.known_version:
             self.add(f"{name}/{partition.number}", request.cut_id, _ENCODER_BY_TOPIC[name](state))
         return PinResponse(version=version)
@@ -83,40 +83,44 @@ class CapturedBackupStates:
 
         Raises LEADER_NOT_AVAILABLE if that state is gone, so that the backup must capture it again.
         """
-        pin = self._states_by_source_and_cut.get(request.source, {}).pop(request.cut_id, None)
-        if pin is None or pin.next_page != request.page:
+        captured_state = self._states_by_source_and_cut.get(request.source, {}).pop(
+            request.cut_id, None
+        )
+        if captured_state is None or captured_state.next_page != request.page:
             raise leader_unavailable_error(
                 f"the cut of {request.source[:99]!r} has expired, or its leader has changed"
             )
-        pin.expiry.cancel()
+        captured_state.expiry.cancel()
         page = bytearray()
-        for count, piece in enumerate(pin.pieces, start=1):
-            page += piece.SerializeToString(deterministic=True)
+        for piece_count, state_piece in enumerate(captured_state.pieces, start=1):
+            page += state_piece.SerializeToString(deterministic=True)
             if len(page) >= PAGE_BYTES:
-                self.add(request.source, request.cut_id, pin.pieces, request.page + 1)
+                self.add(request.source, request.cut_id, captured_state.pieces, request.page + 1)
                 return ReadCutResponse(state=bytes(page))
-            if count % PIECES_PER_YIELD == 0:
+            if piece_count % PIECES_PER_YIELD == 0:
                 await asyncio.sleep(0)
         return ReadCutResponse(state=bytes(page), is_last=True)
 
 
 def _export_consumer_groups(state: CoordinatorState) -> Iterator[pb.State]:
     for group in state.groups.values():
-        piece = pb.Group(name=group.name, creator=group.creator, has_members=bool(group.members))
+        group_piece = pb.Group(
+            name=group.name, creator=group.creator, has_members=bool(group.members)
+        )
         for topic_id, commits in group.commits.items():
-            for number, commit in commits.items():
-                if len(piece.offsets) == OFFSETS_PER_PIECE:
-                    yield pb.State(groups=[piece])
-                    piece.ClearField("offsets")
-                piece.offsets.add(
+            for partition_number, commit in commits.items():
+                if len(group_piece.offsets) == OFFSETS_PER_PIECE:
+                    yield pb.State(groups=[group_piece])
+                    group_piece.ClearField("offsets")
+                group_piece.offsets.add(
                     topic_id=topic_id,
-                    partition=number,
+                    partition=partition_number,
                     offset=commit.offset,
                     # A restored log has other terms, which a consumer would take for lost records.
                     leader_term=commit.leader_term if commit.negative_offset else 0,
                     metadata=commit.metadata,
                 )
-        yield pb.State(groups=[piece])
+        yield pb.State(groups=[group_piece])
 
 
 def _export_queues(state: queues.QueueStates) -> Iterator[pb.State]:
@@ -132,7 +136,7 @@ def _export_scheduled_messages(state: schedules.ScheduleStates) -> Iterator[pb.S
 
 def _export_schema_registry(state: registry.RegistryState) -> Iterator[pb.State]:
     for entry in state.schemas:
-        versions = (each.to_stored() for each in state.versions_with_schema(entry.schema_id))
+        versions = (version.to_stored() for version in state.versions_with_schema(entry.schema_id))
         yield pb.State(schemas=[RegistrySnapshot(schemas=[entry.to_stored()], versions=versions)])
     for config in state.configs:
         yield pb.State(schemas=[RegistrySnapshot(configs=[config])])

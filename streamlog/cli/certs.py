@@ -83,19 +83,21 @@ def init_certificates(
             raise CommandFailed(
                 f"--client {user!r} is not 1 to 64 characters of [a-zA-Z0-9._@-]", EXIT_USAGE
             )
-    made = directory.init(
+    created_paths = directory.init(
         root, _parse_hosts_by_node(nodes or [], processes), clients or (), timedelta(days)
     )
-    uses = {
+    usage_by_kind = {
         "ca": f"the keys of the CAs, for you alone; clients get {root / 'ca.crt'}",
         "node": "copy it to that node, as its certs.dir"
         if processes == 1
         else "a host's first folder is its certs.dir, and the others become its subfolders",
         "client": "for --ca-file, --cert-file and --key-file at a grpc-mtls listener",
     }
-    lines = [f"made {path}: {uses[path.name.partition('-')[0]]}" for path in made]
+    lines = [f"made {path}: {usage_by_kind[path.name.partition('-')[0]]}" for path in created_paths]
     print_result(
-        "\n".join(lines) or "all of them exist already", {"made": list(map(str, made))}, output
+        "\n".join(lines) or "all of them exist already",
+        {"made": list(map(str, created_paths))},
+        output,
     )
 
 
@@ -121,23 +123,25 @@ def renew_certificates(
 
     match rotate_ca:
         case None:
-            written = directory.renew(root, timedelta(days))
-            following = None
+            written_paths = directory.renew(root, timedelta(days))
+            next_step = None
         case CaRotationStep.TRUST:
-            written = directory.trust_new_cas(root)
-            following = CaRotationStep.REISSUE
+            written_paths = directory.trust_new_cas(root)
+            next_step = CaRotationStep.REISSUE
         case CaRotationStep.REISSUE:
-            written = directory.reissue_by_new_cas(root, timedelta(days))
-            following = CaRotationStep.DROP
+            written_paths = directory.reissue_by_new_cas(root, timedelta(days))
+            next_step = CaRotationStep.DROP
         case CaRotationStep.DROP:
-            written = directory.drop_old_cas(root)
-            following = None
-    lines = [f"replaced {path}" for path in written]
+            written_paths = directory.drop_old_cas(root)
+            next_step = None
+    lines = [f"replaced {path}" for path in written_paths]
     lines.append("Copy the folders to their nodes and clients; a node reads them within 10 s.")
-    if following:
-        lines.append(f"Only when every node and client has read them: --rotate-ca {following}")
+    if next_step:
+        lines.append(f"Only when every node and client has read them: --rotate-ca {next_step}")
     print_result(
-        "\n".join(lines), {"replaced": list(map(str, written)), "next_step": following}, output
+        "\n".join(lines),
+        {"replaced": list(map(str, written_paths)), "next_step": next_step},
+        output,
     )
 
 
@@ -158,28 +162,32 @@ def show_certificates(
     from streamlog.tools.certs.inspection import inspect
 
     rows = inspect(path)
-    shown = [row | {"problems": "; ".join(row["problems"]) or None} for row in rows]
-    print_result(format_table(shown, [name for name in rows[0] if name != "issuer"]), rows, output)
+    table_rows = [row | {"problems": "; ".join(row["problems"]) or None} for row in rows]
+    print_result(
+        format_table(table_rows, [name for name in rows[0] if name != "issuer"]), rows, output
+    )
     if any(row["problems"] for row in rows):
         raise typer.Exit(EXIT_FAILED)
 
 
 def _parse_hosts_by_node(texts: list[str], processes: int) -> dict[int, list[str]]:
-    nodes: dict[int, list[str]] = {}
+    hosts_by_node: dict[int, list[str]] = {}
     for text in texts:
-        found = re.fullmatch(r"([0-9]{1,10})=(.+)", text)
-        if found is None or not 1 <= (node := int(found[1])) <= ID_MAX:
+        node_match = re.fullmatch(r"([0-9]{1,10})=(.+)", text)
+        if node_match is None or not 1 <= (node_id := int(node_match[1])) <= ID_MAX:
             raise CommandFailed(
                 f"--node {text!r} is not ID=HOST,... with an id of 1 to {ID_MAX}", EXIT_USAGE
             )
-        if node in nodes:
-            raise CommandFailed(f"--node {node} is given twice", EXIT_USAGE)
-        if processes > 1 and node >= NODE_ID_STEP:
-            why = f"with --processes, give the id of the host's first node, 1 to {NODE_ID_STEP - 1}"
-            raise CommandFailed(f"--node {node}: {why}", EXIT_USAGE)
-        hosts = [_parse_host(host.strip()) for host in found[2].split(",")]
-        nodes |= dict.fromkeys(default_node_ids(node, processes), hosts)
-    return nodes
+        if node_id in hosts_by_node:
+            raise CommandFailed(f"--node {node_id} is given twice", EXIT_USAGE)
+        if processes > 1 and node_id >= NODE_ID_STEP:
+            reason = (
+                f"with --processes, give the id of the host's first node, 1 to {NODE_ID_STEP - 1}"
+            )
+            raise CommandFailed(f"--node {node_id}: {reason}", EXIT_USAGE)
+        hosts = [_parse_host(host.strip()) for host in node_match[2].split(",")]
+        hosts_by_node |= dict.fromkeys(default_node_ids(node_id, processes), hosts)
+    return hosts_by_node
 
 
 def _parse_host(host: str) -> str:

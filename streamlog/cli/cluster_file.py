@@ -92,17 +92,17 @@ def apply_cluster_file(
     ):  # Typer would keep the last one, and --prune would delete the others' topics.
         raise CommandFailed(f"--file is given {len(files)} times; give one file", EXIT_USAGE)
     source = "standard input" if files == ["-"] else files[0]
-    pruned = _parse_section_names("--prune", prune)
-    wanted = _read_cluster_file(files[0], source)
-    for name in pruned:
-        if name not in wanted.sections:
-            empty = f"{name}: {'[]' if name == 'acls' else '{}'}"
-            why = f"--prune {name} needs that section in {source}; to delete all, write '{empty}'"
-            raise CommandFailed(why, EXIT_USAGE)
+    pruned_sections = _parse_section_names("--prune", prune)
+    desired_layout = _read_cluster_file(files[0], source)
+    for name in pruned_sections:
+        if name not in desired_layout.sections:
+            empty_section = f"{name}: {'[]' if name == 'acls' else '{}'}"
+            error_message = f"--prune {name} needs that section in {source}; to delete all, write '{empty_section}'"
+            raise CommandFailed(error_message, EXIT_USAGE)
 
     async def work() -> LayoutPlan:
         async with new_admin_client(target) as admin:
-            plan = await make_plan(admin, wanted, pruned)
+            plan = await make_plan(admin, desired_layout, pruned_sections)
             if not check:
                 await _validate_plan(plan, source)
             if output is OutputFormat.TABLE or not (yes or check or dry_run):
@@ -110,9 +110,13 @@ def apply_cluster_file(
             if not (allow_data_loss or check):
                 _refuse_data_loss(plan, source, dry_run=dry_run)
             if plan.steps and not (check or dry_run):
-                count = format_count(len(plan.changes), "change")
-                await confirm(f"make {count} at {target.bootstrap}?", yes=yes)
-                if not yes and (await make_plan(admin, wanted, pruned)).changes != plan.changes:
+                changes_text = format_count(len(plan.changes), "change")
+                await confirm(f"make {changes_text} at {target.bootstrap}?", yes=yes)
+                if (
+                    not yes
+                    and (await make_plan(admin, desired_layout, pruned_sections)).changes
+                    != plan.changes
+                ):
                     raise CommandFailed(
                         "the cluster has changed since the preview, so nothing was done; run the"
                         " command again"
@@ -122,9 +126,9 @@ def apply_cluster_file(
 
     plan = run_command(work(), target)
     rows = list(map(_planned_change_json, plan.changes))
-    only_shown = check or dry_run
-    text = f"{'would make' if only_shown else 'made'} {format_count(len(rows), 'change')}"
-    content = {"changes": rows, "kept": plan.kept, "dry_run": only_shown}
+    is_preview = check or dry_run
+    text = f"{'would make' if is_preview else 'made'} {format_count(len(rows), 'change')}"
+    content = {"changes": rows, "kept": plan.kept, "dry_run": is_preview}
     print_result(
         text if rows else f"nothing to change: the cluster matches {source}", content, output
     )
@@ -179,7 +183,7 @@ async def dump_cluster_file(
 def _parse_section_names(option: str, values: list[str] | None) -> list[str]:
     from streamlog.tools.cluster_file.layout import SECTIONS
 
-    names = [word.strip() for each in values or () for word in each.split(",")]
+    names = [word.strip() for option_value in values or () for word in option_value.split(",")]
     for name in names:
         if name not in SECTIONS:
             raise CommandFailed(f"{option} is {name!r}; give {_SECTIONS_HELP}", EXIT_USAGE)
@@ -208,16 +212,16 @@ def _write_atomically(path: Path, content: bytes, *, overwrite: bool) -> None:
     If the file were truncated, `apply --prune` would delete the entries that are missing from it.
     """
     if path.exists() and not (overwrite and path.is_file()):
-        why = "add --overwrite to replace it" if path.is_file() else "it is not a regular file"
-        raise CommandFailed(f"{path} exists; {why}", EXIT_USAGE)
-    unfinished = Path(f"{path.resolve()}.{os.getpid()}.tmp")
+        reason = "add --overwrite to replace it" if path.is_file() else "it is not a regular file"
+        raise CommandFailed(f"{path} exists; {reason}", EXIT_USAGE)
+    temporary_path = Path(f"{path.resolve()}.{os.getpid()}.tmp")
     try:
-        unfinished.write_bytes(content)
-        unfinished.replace(path.resolve())
+        temporary_path.write_bytes(content)
+        temporary_path.replace(path.resolve())
     except OSError as error:
         raise CommandFailed(f"cannot write {path}: {error.strerror}") from error
     finally:
-        unfinished.unlink(missing_ok=True)
+        temporary_path.unlink(missing_ok=True)
 
 
 async def _validate_plan(plan: LayoutPlan, source: str) -> None:
@@ -230,8 +234,8 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
 
     for change in plan.changes:
         if change.obstacle:
-            why = f"{_error_location_prefix(source, change)}cannot {change}: {change.obstacle}"
-            raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
+            reason = f"{_error_location_prefix(source, change)}cannot {change}: {change.obstacle}"
+            raise CommandFailed(f"{reason}; nothing was changed", EXIT_USAGE)
 
     async def validate(step: PlanStep) -> None:
         try:
@@ -240,11 +244,13 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
         except ClientError as error:
             if error.retriable:
                 raise
-            place = (
+            location_prefix = (
                 _error_location_prefix(source, step.changes[0]) if len(step.changes) == 1 else ""
             )
-            why = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
-            raise CommandFailed(f"{place}cannot {step}: {why}; nothing was changed") from error
+            reason = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
+            raise CommandFailed(
+                f"{location_prefix}cannot {step}: {reason}; nothing was changed"
+            ) from error
 
     await map_concurrently(plan.steps, validate, CALLS_AT_ONCE)
 
@@ -261,38 +267,38 @@ def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
     """
     for change in plan.changes:
         if change.losses and change.action != "delete":
-            why = f"{_error_location_prefix(source, change)}altering {change.kind} {change.name} needs"
-            why += f" --allow-data-loss, because {change.losses[0]}"
+            message = f"{_error_location_prefix(source, change)}altering {change.kind} {change.name} needs"
+            message += f" --allow-data-loss, because {change.losses[0]}"
             if not dry_run:
-                raise CommandFailed(f"{why}; nothing was changed", EXIT_USAGE)
-            print_note(why)
+                raise CommandFailed(f"{message}; nothing was changed", EXIT_USAGE)
+            print_note(message)
 
 
 async def _apply_plan(plan: LayoutPlan) -> None:
     from streamlog.client import AccessChange
 
-    done = 0
-    total = len(plan.changes)
+    applied_count = 0
+    change_count = len(plan.changes)
     try:
         with StatusLine() as status:
             for step in plan.steps:
-                status.show(f"change {done + 1} of {total}: {step}")
+                status.show(f"change {applied_count + 1} of {change_count}: {step}")
                 if isinstance(result := await step.apply(), AccessChange):
                     warn_of_unconfirmed_nodes(result)
-                done += len(step.changes)
+                applied_count += len(step.changes)
     finally:
-        if done < total:
+        if applied_count < change_count:
             print_note(
-                f"stopped after {done} of {format_count(total, 'change')}, while trying to"
-                f" {plan.changes[done]}; run the command again to make the rest"
+                f"stopped after {applied_count} of {format_count(change_count, 'change')}, while trying to"
+                f" {plan.changes[applied_count]}; run the command again to make the rest"
             )
 
 
 def _print_plan(plan: LayoutPlan, *, err: bool) -> None:
     for change in plan.changes:
-        lines = [str(change), *(f"  {each}" for each in change.differences)]
-        lines += (f"  LOSES DATA: {each}" for each in change.losses)
-        lines += (f"  warning: {each}" for each in change.warnings)
+        lines = [str(change), *(f"  {difference}" for difference in change.differences)]
+        lines += (f"  LOSES DATA: {loss}" for loss in change.losses)
+        lines += (f"  warning: {warning}" for warning in change.warnings)
         if change.obstacle:
             lines.append(f"  not possible: {change.obstacle}")
         echo("\n".join(map(printable, lines)), err=err)
@@ -308,7 +314,10 @@ def _planned_change_json(change: LayoutChange) -> dict[str, Any]:
         "kind": change.kind,
         "name": change.name,
         "line": change.line or None,
-        "fields": {d.name: {"before": d.before, "after": d.after} for d in change.differences},
+        "fields": {
+            difference.name: {"before": difference.before, "after": difference.after}
+            for difference in change.differences
+        },
         "data_loss": change.losses,
         "warnings": change.warnings,
         "not_possible": change.obstacle or None,

@@ -26,9 +26,9 @@ CLUSTER_TIMEOUT_S: Final = 0.5
 
 def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
     """Complete a topic name from the cluster that the command line selects."""
-    taken = context.params.get("topics") or ()
+    given_topics = context.params.get("topics") or ()
     names = _fetch_names(context, fetch_topic_names)
-    return [name for name in names if name.startswith(incomplete) and name not in taken]
+    return [name for name in names if name.startswith(incomplete) and name not in given_topics]
 
 
 def complete_groups(context: typer.Context, incomplete: str) -> list[str]:
@@ -80,10 +80,12 @@ async def _fetch_names_within_timeout(target: TargetCluster, names: NameLister) 
 
 def complete_profiles(incomplete: str) -> list[str]:
     try:
-        known = profiles.load_profiles(profiles.profiles_file(os.environ)).bootstraps
+        bootstraps_by_profile = profiles.load_profiles(
+            profiles.profiles_file(os.environ)
+        ).bootstraps
     except CommandFailed:
         return []
-    return [name for name in sorted(known) if name.startswith(incomplete)]
+    return [name for name in sorted(bootstraps_by_profile) if name.startswith(incomplete)]
 
 
 def complete_settings(incomplete: str) -> list[str]:

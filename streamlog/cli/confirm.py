@@ -32,10 +32,10 @@ async def prompt_for_line(question: str) -> str:
     # The question goes to standard error, because standard output may be JSON for a program.
     echo(f"{question} ", err=True, nl=False)
     loop = asyncio.get_running_loop()
-    typed = asyncio.Event()
-    loop.add_reader(sys.stdin, typed.set)
+    input_event = asyncio.Event()
+    loop.add_reader(sys.stdin, input_event.set)
     try:
-        await typed.wait()
+        await input_event.wait()
     finally:
         loop.remove_reader(sys.stdin)
     return sys.stdin.readline().strip()

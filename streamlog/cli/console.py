@@ -80,12 +80,13 @@ def run_console(
     """
     from streamlog.adapters import process
 
-    if lacking := install_hint_if_missing(*CONSOLE_EXTRA):
-        raise CommandFailed(lacking)
+    if install_hint := install_hint_if_missing(*CONSOLE_EXTRA):
+        raise CommandFailed(install_hint)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    if wrong := [name for name in allow_host or () if ":" in name or "/" in name]:
+    if invalid_hosts := [name for name in allow_host or () if ":" in name or "/" in name]:
         raise CommandFailed(
-            f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
+            f"--allow-host {invalid_hosts[0]!r} must be a host name without a port or path",
+            EXIT_USAGE,
         )
     addresses, trust = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
@@ -126,16 +127,16 @@ async def serving_console(
 
     with endpoint.listen() as listener:
         try:
-            made = Console(bootstrap, trust, listener.getsockname()[1], **options)
+            console = Console(bootstrap, trust, listener.getsockname()[1], **options)
         except ValueError as error:
             raise CommandFailed(
                 security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
             ) from None
         async with (
-            aclosing(made),
-            serving_asgi(made.application, listener, endpoint.https, CONNECTIONS_MAX),
+            aclosing(console),
+            serving_asgi(console.application, listener, endpoint.https, CONNECTIONS_MAX),
         ):
-            yield endpoint.url(listener) + made.proxy.prefix
+            yield endpoint.url(listener) + console.proxy.prefix
 
 
 COMMAND: Final = CliCommand(

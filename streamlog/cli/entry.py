@@ -26,11 +26,11 @@ def main() -> None:
     try:
         from streamlog.cli.main import main as run
     except ModuleNotFoundError as error:
-        missing = (error.name or "").partition(".")[0]
-        if missing in ("", *OWN_PACKAGES):
+        missing_package = (error.name or "").partition(".")[0]
+        if missing_package in ("", *OWN_PACKAGES):
             raise
         sys.exit(
-            f"error: the command line needs {missing}, which is not installed. {INSTALL_ADVICE}"
+            f"error: the command line needs {missing_package}, which is not installed. {INSTALL_ADVICE}"
         )
     except KeyboardInterrupt:  # `main` cannot handle it yet.
         from streamlog.model.command_failure import EXIT_INTERRUPTED
@@ -41,9 +41,12 @@ def main() -> None:
 
 def _put_installed_modules_first() -> None:
     """Reorder `sys.path` so that a user's module, such as `queue.py`, cannot shadow a standard one."""
-    library = os.__file__.rsplit("/", 1)[0]
-    first = [library, f"{library}/lib-dynload", INSTALL_DIRECTORY]
-    sys.path[:] = [*first, *(folder for folder in sys.path if folder not in first)]
+    standard_library = os.__file__.rsplit("/", 1)[0]
+    priority_folders = [standard_library, f"{standard_library}/lib-dynload", INSTALL_DIRECTORY]
+    sys.path[:] = [
+        *priority_folders,
+        *(folder for folder in sys.path if folder not in priority_folders),
+    ]
 
 
 if __name__ == "__main__":

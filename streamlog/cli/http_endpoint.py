@@ -81,9 +81,9 @@ class HttpEndpoint(NamedTuple):
 
     def to_bind_failure(self, error: OSError) -> CommandFailed:
         """Convert the OSError of a failed bind into CommandFailed, with advice to use `--bind`."""
-        why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-        how = "choose another address with --bind"
-        return CommandFailed(f"cannot listen at {self.host}:{self.port}: {why}; {how}")
+        reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+        advice = "choose another address with --bind"
+        return CommandFailed(f"cannot listen at {self.host}:{self.port}: {reason}; {advice}")
 
     def url(self, listener: socket.socket) -> str:
         """Return the URL with the port that the listener is actually bound to."""
@@ -121,7 +121,7 @@ class ClusterOptionsWithoutLogin(OptionGroup):
         return target.bootstrap, security.build_security(trust, ask=False)
 
 
-def install_hint_if_missing(extra: str, *modules: str) -> str:
+def install_hint_if_missing(extra_name: str, *modules: str) -> str:
     """Return advice to install the extra if starlette, uvicorn or one of `modules` is missing.
 
     Return "" if all of them are installed.
@@ -129,7 +129,7 @@ def install_hint_if_missing(extra: str, *modules: str) -> str:
     from streamlog.client.extras import require_extra
 
     try:
-        require_extra(extra, "starlette", "uvicorn", *modules)
+        require_extra(extra_name, "starlette", "uvicorn", *modules)
     except ModuleNotFoundError as error:
         return str(error)
     return ""

@@ -43,19 +43,23 @@ async def fetch_queue_names(target: TargetCluster) -> list[str]:
         return [queue.name for queue in await admin.list_queues()]
 
 
-def unknown_name_hint(kind: str, name: str, known: Sequence[str]) -> str:
+def unknown_name_hint(kind: str, name: str, existing_names: Sequence[str]) -> str:
     """Return advice for a topic, group or other name that does not exist.
 
-    The advice suggests similar names from `known`, or else a command to run next.
+    The advice suggests similar names from `existing_names`, or else a command to run next.
     """
-    if near := similar_names(name, known):
-        guess = f"did you mean {' or '.join(map(repr, near))}?"
+    if close_matches := similar_names(name, existing_names):
+        suggestion = f"did you mean {' or '.join(map(repr, close_matches))}?"
         if name.startswith(STORED_PREFIX):
-            return f"it may be created only with its queue's first message; otherwise, {guess}"
-        return guess
+            return f"it may be created only with its queue's first message; otherwise, {suggestion}"
+        return suggestion
     if kind == "topic" and is_internal(name):
         return "the cluster creates an internal topic when it first needs it"
-    none = {"topic": NO_TOPICS_HINT, "group": NO_GROUPS_HINT, "queue": NO_QUEUES_HINT}
-    if known or kind not in none:
+    empty_hints_by_kind = {
+        "topic": NO_TOPICS_HINT,
+        "group": NO_GROUPS_HINT,
+        "queue": NO_QUEUES_HINT,
+    }
+    if existing_names or kind not in empty_hints_by_kind:
         return f"'streamlog {kind} list' shows the existing ones"
-    return none[kind].format(name)
+    return empty_hints_by_kind[kind].format(name)

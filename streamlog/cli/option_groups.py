@@ -36,11 +36,16 @@ def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
     """
     # Looking the names up is much faster than evaluating the annotations of every loaded command.
     annotations = handler.__annotations__.values()
-    if not any(_is_option_group(handler.__globals__.get(each, each)) for each in annotations):
+    if not any(
+        _is_option_group(handler.__globals__.get(annotation, annotation))
+        for annotation in annotations
+    ):
         return handler
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
     groups = {
-        name: p.annotation for name, p in parameters.items() if _is_option_group(p.annotation)
+        name: parameter.annotation
+        for name, parameter in parameters.items()
+        if _is_option_group(parameter.annotation)
     }
 
     def wrapped(**values: Any) -> Any:

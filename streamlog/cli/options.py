@@ -23,7 +23,7 @@ ID_MAX = 2**31 - 1
 
 def whole_number_parser(low: int, high: int | None = None) -> Callable[[str | int], int]:
     """Return a parser for integers from `low` to `high`. Its error names the value and the range."""
-    allowed = f"{low} or more" if high is None else f"{low} to {high}"
+    range_text = f"{low} or more" if high is None else f"{low} to {high}"
 
     def parse(text: str | int) -> int:
         if isinstance(text, int):  # Typer also passes defaults through the parser.
@@ -32,7 +32,7 @@ def whole_number_parser(low: int, high: int | None = None) -> Callable[[str | in
             number = int(text)
             if number >= low and (high is None or number <= high):
                 return number
-        raise typer.BadParameter(f"{text!r} is not a whole number, {allowed}")
+        raise typer.BadParameter(f"{text!r} is not a whole number, {range_text}")
 
     return parse
 

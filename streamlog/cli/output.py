@@ -135,16 +135,16 @@ def format_utc_time(unix_ms: int) -> str:
     return datetime.fromtimestamp(unix_ms / 1_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def format_partition_list(pairs: Iterable[tuple[str, int]]) -> str | None:
+def format_partition_list(partition_keys: Iterable[tuple[str, int]]) -> str | None:
     """Format partitions as in `orders:0,1,2 late:0`, or return None if there are none."""
-    by_topic: dict[str, list[int]] = {}
-    for topic, partition in pairs:
-        by_topic.setdefault(topic, []).append(partition)
+    numbers_by_topic: dict[str, list[int]] = {}
+    for topic, partition in partition_keys:
+        numbers_by_topic.setdefault(topic, []).append(partition)
     texts = []
-    for topic, numbers in by_topic.items():
-        shown = ",".join(map(str, numbers[:PARTITIONS_NAMED_MAX]))
-        more = len(numbers) - PARTITIONS_NAMED_MAX
-        texts.append(f"{topic}:{shown}" + (f"+{more}" if more > 0 else ""))
+    for topic, numbers in numbers_by_topic.items():
+        numbers_text = ",".join(map(str, numbers[:PARTITIONS_NAMED_MAX]))
+        omitted_count = len(numbers) - PARTITIONS_NAMED_MAX
+        texts.append(f"{topic}:{numbers_text}" + (f"+{omitted_count}" if omitted_count > 0 else ""))
     return " ".join(texts) or None
 
 

@@ -54,10 +54,10 @@ def parse_topic_selections(texts: Iterable[str]) -> list[PartitionSelection]:
     return list(choices.values())
 
 
-def _parse_partition_numbers(text: str, tail: str) -> tuple[int, ...]:
+def _parse_partition_numbers(text: str, ranges_text: str) -> tuple[int, ...]:
     numbers: dict[int, None] = {}
-    for part in tail.split(","):
-        match = _PARTITION_RANGE.fullmatch(part)
+    for range_text in ranges_text.split(","):
+        match = _PARTITION_RANGE.fullmatch(range_text)
         if match is None:
             raise _invalid_topic_error(text)
         first = int(match[1])
@@ -74,15 +74,17 @@ def _invalid_topic_error(text: str) -> CommandFailed:
     )
 
 
-async def fetch_log_bounds(admin: Admin, pairs: Sequence[PartitionKey]) -> BoundsByPartition:
+async def fetch_log_bounds(
+    admin: Admin, partition_keys: Sequence[PartitionKey]
+) -> BoundsByPartition:
     """Return each partition's current start offset and end offset. Raises ClientError or ValueError."""
     from streamlog.client.operate import places
 
-    return await places.fetch_partition_bounds(admin, pairs)
+    return await places.fetch_partition_bounds(admin, partition_keys)
 
 
 async def resolve_position_to_offsets(
-    admin: Admin, target: TargetCluster, place: PositionSpec, bounds: BoundsByPartition
+    admin: Admin, target: TargetCluster, position: PositionSpec, bounds: BoundsByPartition
 ) -> OffsetsByPartition:
     """Convert a position, such as `end` or a time, into an offset for each partition in `bounds`.
 
@@ -94,6 +96,6 @@ async def resolve_position_to_offsets(
     return await places.resolve_position_to_offsets(
         admin,
         lambda: Consumer(**target.client_arguments(), policy=command_call_policy()),
-        place,
+        position,
         bounds,
     )

@@ -35,11 +35,13 @@ def _profiles_path() -> Path:
     return profiles.profiles_file(os.environ)
 
 
-def _profile_row(known: profiles.Profiles, name: str) -> dict[str, Any]:
+def _profile_row(saved_profiles: profiles.Profiles, name: str) -> dict[str, Any]:
     return {
         "profile": name,
-        "bootstrap": known.bootstraps[name],
-        "current": Cell(known.current == name, "*" if known.current == name else ""),
+        "bootstrap": saved_profiles.bootstraps[name],
+        "current": Cell(
+            saved_profiles.current == name, "*" if saved_profiles.current == name else ""
+        ),
     }
 
 
@@ -79,17 +81,21 @@ def create_profile(
     texts = _validate_security_options(security.security_options_as_text(locals()))
     profiles.check_profile_name(name)
     addresses = parse_addresses(bootstrap, "--bootstrap")
-    known = profiles.load_profiles(_profiles_path())
-    if name in known.bootstraps and not replace:
+    saved_profiles = profiles.load_profiles(_profiles_path())
+    if name in saved_profiles.bootstraps and not replace:
         raise CommandFailed(
-            f"the profile {name!r} exists already ({known.bootstraps[name]}); --replace changes it",
+            f"the profile {name!r} exists already ({saved_profiles.bootstraps[name]}); --replace changes it",
             EXIT_USAGE,
         )
-    changed = known.with_profile(name, ",".join(addresses), use=use_it, security=texts)
-    profiles.save_profiles(_profiles_path(), changed)
-    current = ", the current profile" if changed.current == name else ""
+    updated_profiles = saved_profiles.with_profile(
+        name, ",".join(addresses), use=use_it, security=texts
+    )
+    profiles.save_profiles(_profiles_path(), updated_profiles)
+    current_note = ", the current profile" if updated_profiles.current == name else ""
     print_result(
-        f"{name} is {changed.bootstraps[name]}{current}", _profile_row(changed, name), output
+        f"{name} is {updated_profiles.bootstraps[name]}{current_note}",
+        _profile_row(updated_profiles, name),
+        output,
     )
 
 
@@ -103,10 +109,10 @@ def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
     from streamlog.client.connections.credential_files import absolute_path
     from streamlog.client.connections.real_environment import build_environment
 
-    at_hand = {key: text for key, text in texts.items() if key != "user"}
+    options_without_user = {key: text for key, text in texts.items() if key != "user"}
     try:
-        given = at_hand if security.lacks_password(texts) else texts
-        build_environment("", security.build_security(given, ask=False), None)
+        options_to_validate = options_without_user if security.lacks_password(texts) else texts
+        build_environment("", security.build_security(options_to_validate, ask=False), None)
     except ValueError as error:
         raise CommandFailed(
             security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
@@ -118,8 +124,8 @@ def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
 
 def list_profiles(output: OutputOption = OutputFormat.TABLE) -> None:
     """List profiles."""
-    known = profiles.load_profiles(_profiles_path())
-    rows = [_profile_row(known, name) for name in sorted(known.bootstraps)]
+    saved_profiles = profiles.load_profiles(_profiles_path())
+    rows = [_profile_row(saved_profiles, name) for name in sorted(saved_profiles.bootstraps)]
     print_rows(
         rows,
         output,
@@ -129,10 +135,12 @@ def list_profiles(output: OutputOption = OutputFormat.TABLE) -> None:
 
 def use_profile(name: ProfileArgument, output: OutputOption = OutputFormat.TABLE) -> None:
     """Make a profile the current one."""
-    known = profiles.load_profiles(_profiles_path()).with_current(name)
-    profiles.save_profiles(_profiles_path(), known)
+    updated_profiles = profiles.load_profiles(_profiles_path()).with_current(name)
+    profiles.save_profiles(_profiles_path(), updated_profiles)
     print_result(
-        f"commands talk to {name} ({known.bootstraps[name]})", _profile_row(known, name), output
+        f"commands talk to {name} ({updated_profiles.bootstraps[name]})",
+        _profile_row(updated_profiles, name),
+        output,
     )
 
 
@@ -156,10 +164,10 @@ def show_profile(
         row = {"bootstrap": target.bootstrap, "from": target.source}
         texts = security.merge_security_settings({}, os.environ, target.profile_security)
     else:
-        known = profiles.load_profiles(_profiles_path())
-        known.bootstrap_of(name)
-        row = _profile_row(known, name)
-        texts = dict(known.security.get(name, {}))
+        saved_profiles = profiles.load_profiles(_profiles_path())
+        saved_profiles.bootstrap_of(name)
+        row = _profile_row(saved_profiles, name)
+        texts = dict(saved_profiles.security.get(name, {}))
     lines = [
         format_table([row]),
         *(f"{security.flag_name(key)} {text}" for key, text in texts.items()),
@@ -171,12 +179,12 @@ def delete_profile(
     name: ProfileArgument, yes: YesFlag = False, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """Delete a profile. The cluster is not affected."""
-    known = profiles.load_profiles(_profiles_path())
-    rest = known.without_profile(name)
-    asyncio.run(confirm(f"delete the profile {name} ({known.bootstraps[name]})?", yes=yes))
-    profiles.save_profiles(_profiles_path(), rest)
-    current = ", the current profile" if known.current == name else ""
-    print_result(f"deleted {name}{current}", _profile_row(known, name), output)
+    saved_profiles = profiles.load_profiles(_profiles_path())
+    remaining_profiles = saved_profiles.without_profile(name)
+    asyncio.run(confirm(f"delete the profile {name} ({saved_profiles.bootstraps[name]})?", yes=yes))
+    profiles.save_profiles(_profiles_path(), remaining_profiles)
+    current_note = ", the current profile" if saved_profiles.current == name else ""
+    print_result(f"deleted {name}{current_note}", _profile_row(saved_profiles, name), output)
 
 
 PROFILE = CommandGroup(

@@ -52,9 +52,9 @@ class Profiles:
         """
         if name in self.bootstraps:
             return self.bootstraps[name]
-        near = get_close_matches(name, self.bootstraps, n=3)
-        if near:
-            hint = f"did you mean {' or '.join(map(repr, near))}?"
+        close_matches = get_close_matches(name, self.bootstraps, n=3)
+        if close_matches:
+            hint = f"did you mean {' or '.join(map(repr, close_matches))}?"
         elif self.bootstraps:
             hint = f"the profiles are {', '.join(sorted(self.bootstraps))}"
         else:
@@ -68,9 +68,11 @@ class Profiles:
 
         That profile becomes the current one if `use` is set, or if no profile is current yet.
         """
-        current = name if use or self.current is None else self.current
-        secured = self._security_of_other_profiles(name) | ({name: security} if security else {})
-        return Profiles({**self.bootstraps, name: bootstrap}, current, secured)
+        current_name = name if use or self.current is None else self.current
+        security_by_profile = self._security_of_other_profiles(name) | (
+            {name: security} if security else {}
+        )
+        return Profiles({**self.bootstraps, name: bootstrap}, current_name, security_by_profile)
 
     def with_current(self, name: str) -> Profiles:
         """Return a copy whose current profile is `name`. Raises CommandFailed if it does not exist."""
@@ -80,15 +82,23 @@ class Profiles:
     def without_profile(self, name: str) -> Profiles:
         """Return a copy without the profile. Raises CommandFailed if it is unknown."""
         self.bootstrap_of(name)
-        rest = {each: value for each, value in self.bootstraps.items() if each != name}
+        remaining_bootstraps = {
+            profile_name: bootstrap
+            for profile_name, bootstrap in self.bootstraps.items()
+            if profile_name != name
+        }
         return Profiles(
-            rest,
+            remaining_bootstraps,
             None if self.current == name else self.current,
             self._security_of_other_profiles(name),
         )
 
     def _security_of_other_profiles(self, name: str) -> dict[str, Mapping[str, str]]:
-        return {each: value for each, value in self.security.items() if each != name}
+        return {
+            profile_name: value
+            for profile_name, value in self.security.items()
+            if profile_name != name
+        }
 
 
 def check_profile_name(name: str) -> str:
@@ -157,20 +167,24 @@ def _flatten_profile_tables(
         if not isinstance(value, dict) or not value:
             yield prefix + name, value
             continue
-        nested = {key: each for key, each in value.items() if isinstance(each, dict)}
-        if own := {key: each for key, each in value.items() if key not in nested}:
-            yield prefix + name, own
-        yield from _flatten_profile_tables(nested, f"{prefix}{name}.")
+        nested_tables = {key: member for key, member in value.items() if isinstance(member, dict)}
+        if profile_settings := {
+            key: member for key, member in value.items() if key not in nested_tables
+        }:
+            yield prefix + name, profile_settings
+        yield from _flatten_profile_tables(nested_tables, f"{prefix}{name}.")
 
 
 def _parse_bootstrap(path: Path, name: str, value: Any) -> str:
     bootstrap = value.get("bootstrap") if isinstance(value, dict) else None
-    if isinstance(bootstrap, list) and all(isinstance(each, str) for each in bootstrap):
+    if isinstance(bootstrap, list) and all(isinstance(address, str) for address in bootstrap):
         return ",".join(bootstrap)
     if not isinstance(bootstrap, str):
-        keys = f"; its keys are {', '.join(value)}" if isinstance(value, dict) and value else ""
+        keys_note = (
+            f"; its keys are {', '.join(value)}" if isinstance(value, dict) and value else ""
+        )
         raise CommandFailed(
-            f'{path}: the profile {name!r} has no bootstrap = "HOST:PORT"{keys}', EXIT_USAGE
+            f'{path}: the profile {name!r} has no bootstrap = "HOST:PORT"{keys_note}', EXIT_USAGE
         )
     return bootstrap
 
@@ -178,15 +192,15 @@ def _parse_bootstrap(path: Path, name: str, value: Any) -> str:
 def _parse_security(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, str]:
     texts = {}
     for key, value in table.items():
-        where = f"{path}: {key} of the profile {name!r}"
+        location = f"{path}: {key} of the profile {name!r}"
         if key == "bootstrap":
             continue
         if key not in SECURITY_KEYS:
-            raise CommandFailed(f"{where} is unknown; {_unknown_key_advice(key)}", EXIT_USAGE)
+            raise CommandFailed(f"{location} is unknown; {_unknown_key_advice(key)}", EXIT_USAGE)
         if key == "tls":
             texts[key] = str(value).lower()
         elif not isinstance(value, str):
-            raise CommandFailed(f"{where} must be a quoted string", EXIT_USAGE)
+            raise CommandFailed(f"{location} must be a quoted string", EXIT_USAGE)
         else:
             is_path = key.endswith("_file") and not value.startswith("~")
             texts[key] = str(path.parent / value) if is_path else value
@@ -196,8 +210,8 @@ def _parse_security(path: Path, name: str, table: Mapping[str, Any]) -> dict[str
 def _unknown_key_advice(key: str) -> str:
     if key == "current":
         return "move that line above the first [profiles.NAME]"
-    if near := get_close_matches(key.lower(), SECURITY_KEYS, n=1):
-        return f"did you mean {near[0]}?"
+    if close_matches := get_close_matches(key.lower(), SECURITY_KEYS, n=1):
+        return f"did you mean {close_matches[0]}?"
     return f"a profile takes bootstrap, {', '.join(SECURITY_KEYS)}"
 
 
@@ -235,12 +249,12 @@ def save_profiles(path: Path, profiles: Profiles) -> None:
 
 def _toml_string(text: str) -> str:
     """Quote a text as a TOML basic string."""
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    escaped_text = text.replace("\\", "\\\\").replace('"', '\\"')
     return (
         '"'
         + "".join(
             character if character.isprintable() else f"\\U{ord(character):08x}"
-            for character in escaped
+            for character in escaped_text
         )
         + '"'
     )

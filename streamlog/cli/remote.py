@@ -100,12 +100,14 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
         options["login"] = _LOGIN_OPTION
 
     def wrapped(**values: Any) -> None:
-        given = {name: values.pop(name) for name in options}
-        given.setdefault("user", given.get("login"))
-        target = resolve_target(given["bootstrap"], given["profile"], os.environ)
+        connection_values = {name: values.pop(name) for name in options}
+        connection_values.setdefault("user", connection_values.get("login"))
+        target = resolve_target(
+            connection_values["bootstrap"], connection_values["profile"], os.environ
+        )
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
-        target = target.with_credentials(given, os.environ, ask=True)
+        target = target.with_credentials(connection_values, os.environ, ask=True)
         if "target" in parameters:
             values["target"] = target
         if "admin" in parameters:
@@ -116,7 +118,11 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
     wrapped.__doc__ = handler.__doc__
     wrapped.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
         [
-            *(each for name, each in parameters.items() if name not in {"admin", "target"}),
+            *(
+                parameter
+                for name, parameter in parameters.items()
+                if name not in {"admin", "target"}
+            ),
             *(
                 inspect.Parameter(
                     name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation
@@ -215,7 +221,7 @@ def _run_event_loop(
 
     logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENT_NOTES)
 
-    terminated = False
+    was_terminated = False
 
     async def main() -> ResultT:
         # A command may run several event loops in turn, and each needs these handlers.
@@ -225,8 +231,8 @@ def _run_event_loop(
 
         def terminate() -> None:
             """Cancel the work gracefully, as Ctrl-C does. A second SIGTERM ends the process."""
-            nonlocal terminated
-            terminated = True
+            nonlocal was_terminated
+            was_terminated = True
             loop.remove_signal_handler(signal.SIGTERM)
             if task is not None:
                 task.cancel()
@@ -254,7 +260,7 @@ def _run_event_loop(
     try:
         return asyncio.run(main())
     except asyncio.CancelledError:
-        if terminated:  # The signal's default action is back in place.
+        if was_terminated:  # The signal's default action is back in place.
             signal.raise_signal(signal.SIGTERM)
         raise
     except ClientError as error:
@@ -304,8 +310,8 @@ def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFai
 
 def _first_quoted_name(error: ClientError) -> str:
     """Return the first quoted name in the error's message."""
-    quoted = re.search("'([^']+)'", error.message)
-    return "" if quoted is None else quoted[1]
+    quoted_match = re.search("'([^']+)'", error.message)
+    return "" if quoted_match is None else quoted_match[1]
 
 
 async def _suggest_similar_name(kind: str, error: ClientError, target: TargetCluster) -> str:
@@ -318,14 +324,18 @@ async def _suggest_similar_name(kind: str, error: ClientError, target: TargetClu
     name = _first_quoted_name(error)
     try:
         async with asyncio.timeout(SUGGESTION_TIMEOUT_S):
-            known = await {
+            existing_names = await {
                 "topic": fetch_topic_names,
                 "group": fetch_group_names,
                 "queue": fetch_queue_names,
             }[kind](target)
     except (ClientError, TimeoutError):
         return ""
-    return f"; {unknown_name_hint(kind, name, known)}" if name and name not in known else ""
+    return (
+        f"; {unknown_name_hint(kind, name, existing_names)}"
+        if name and name not in existing_names
+        else ""
+    )
 
 
 async def _check_reachable(target: TargetCluster) -> None:
@@ -355,8 +365,8 @@ def _connect_error_text(error: OSError) -> str:
     return error.strerror or str(error)
 
 
-def _unreachable_error(target: TargetCluster, why: str) -> CommandFailed:
+def _unreachable_error(target: TargetCluster, reason: str) -> CommandFailed:
     return CommandFailed(
-        f"no node answers at {target.bootstrap}, from {target.source} ({why}). Is the cluster "
+        f"no node answers at {target.bootstrap}, from {target.source} ({reason}). Is the cluster "
         f"running? Name a node with --bootstrap, {BOOTSTRAP_VARIABLE} or a profile."
     )

@@ -32,10 +32,10 @@ def security_option(key: str, *flags: str, hidden: bool = False) -> Any:
 
 def security_options_as_text(options: Mapping[str, Any]) -> dict[str, str]:
     """Return the TLS and login options that are set, with their values as strings."""
-    given = {
+    given_options = {
         key: options[key] for key in SECURITY_OPTION_HELP if options.get(key) not in (None, False)
     }
-    return {key: "true" if value is True else value for key, value in given.items()}
+    return {key: "true" if value is True else value for key, value in given_options.items()}
 
 
 def merge_security_settings(
@@ -50,16 +50,18 @@ def merge_security_settings(
     variables = {
         key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in SECURITY_OPTION_HELP
     }
-    found = dict(profile)
+    merged_settings = dict(profile)
     for layer in map(security_options_as_text, (variables, options)):
-        other_user = "user" in layer and found.get("user", layer["user"]) != layer["user"]
-        if other_user or layer.keys() & {"token_file", "cert_file"}:
-            found.pop("user", None)
-            found.pop("password_file", None)
+        is_other_user = (
+            "user" in layer and merged_settings.get("user", layer["user"]) != layer["user"]
+        )
+        if is_other_user or layer.keys() & {"token_file", "cert_file"}:
+            merged_settings.pop("user", None)
+            merged_settings.pop("password_file", None)
         if layer.keys() & {"user", "password_file", "cert_file"}:
-            found.pop("token_file", None)
-        found |= layer
-    return found
+            merged_settings.pop("token_file", None)
+        merged_settings |= layer
+    return merged_settings
 
 
 def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
@@ -100,22 +102,23 @@ def _is_pipe(file: str) -> bool:
         return False
 
 
-def ask_password(what: str, instead: str) -> str:
+def ask_password(password_label: str, alternative_flag: str) -> str:
     """Prompt for a password without echo.
 
     Raises CommandFailed if there is no terminal, and typer.Abort at the end of input.
     """
     if not (sys.stdin.isatty() or sys.stderr.isatty()):
         raise CommandFailed(
-            f"there is no terminal to ask for the {what}; give {instead}", EXIT_USAGE
+            f"there is no terminal to ask for the {password_label}; give {alternative_flag}",
+            EXIT_USAGE,
         )
     try:
-        return getpass.getpass(f"{what}: ")
+        return getpass.getpass(f"{password_label}: ")
     except EOFError:
         raise typer.Abort from None
 
 
 def replace_argument_names_with_flags(message: str) -> str:
     """Replace names such as `ca_file` in a client's error message with flags such as `--ca-file`."""
-    arguments = r"(?<!\S)(ca|cert|key|password|token)_file\b"
-    return re.sub(arguments, lambda found: flag_name(found[0]), message)
+    argument_pattern = r"(?<!\S)(ca|cert|key|password|token)_file\b"
+    return re.sub(argument_pattern, lambda match: flag_name(match[0]), message)

@@ -43,8 +43,8 @@ def apply_emulator_config(
     from streamlog.tools.servicebus.document import load_document
 
     config = parse_config(load_document(file), ignore_unsupported=ignore_unsupported)
-    for each in config.unsupported:
-        print_note(f"{each}, so it is left out")
+    for unsupported_note in config.unsupported:
+        print_note(f"{unsupported_note}, so it is left out")
 
     async def work() -> None:
         async with new_admin_client(target) as admin:
@@ -55,9 +55,10 @@ def apply_emulator_config(
                 print_note("the file may be applied only in part; run the command again to finish")
                 raise
         lines = [
-            f"would {e.verb} {e.label}" if dry_run else f"{e.verb}d {e.label}" for e in changes
+            f"would {change.verb} {change.label}" if dry_run else f"{change.verb}d {change.label}"
+            for change in changes
         ]
-        content = {"changes": [each._asdict() for each in changes], "dry_run": dry_run}
+        content = {"changes": [change._asdict() for change in changes], "dry_run": dry_run}
         print_result("\n".join(lines) or "the cluster already matches the file", content, output)
 
     run_command(work(), target)

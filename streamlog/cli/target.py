@@ -108,11 +108,9 @@ def resolve_target(
     if (
         bootstrap is None
         and profile is None
-        and (ignored := _ignored_variable_warnings(environment))
+        and (variable_warnings := _ignored_variable_warnings(environment))
     ):
-        note = (
-            f"{' and '.join(ignored)}, so the command uses {target.bootstrap}, from {target.source}"
-        )
+        note = f"{' and '.join(variable_warnings)}, so the command uses {target.bootstrap}, from {target.source}"
         return replace(target, note=note)
     return target
 
@@ -122,64 +120,71 @@ def _ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
 
     Return [] if one of the two is set correctly.
     """
-    known = (BOOTSTRAP_VARIABLE, PROFILE_VARIABLE)
-    if any(map(environment.get, known)):
+    known_variables = (BOOTSTRAP_VARIABLE, PROFILE_VARIABLE)
+    if any(map(environment.get, known_variables)):
         return []
-    ignored = [f"{name} is set but empty" for name in known if name in environment]
-    for name in sorted(environment.keys() - known):
+    variable_warnings = [
+        f"{name} is set but empty" for name in known_variables if name in environment
+    ]
+    for name in sorted(environment.keys() - known_variables):
         if name.upper().startswith("STREAMLOG_"):
             word = name.upper().split("_")[1]
-            if near := get_close_matches(word, ("BOOTSTRAP", "PROFILE"), n=1, cutoff=0.8):
-                ignored.append(f"{name} is unknown (did you mean STREAMLOG_{near[0]}?)")
-    return ignored
+            if close_matches := get_close_matches(word, ("BOOTSTRAP", "PROFILE"), n=1, cutoff=0.8):
+                variable_warnings.append(
+                    f"{name} is unknown (did you mean STREAMLOG_{close_matches[0]}?)"
+                )
+    return variable_warnings
 
 
 def _resolve_by_precedence(
     bootstrap: str | None, profile: str | None, environment: Mapping[str, str]
 ) -> TargetCluster:
-    variable = environment.get(BOOTSTRAP_VARIABLE, "")
-    chosen = profile
-    chooser = "--profile"
-    if chosen is None and environment.get(PROFILE_VARIABLE):
-        chosen = environment[PROFILE_VARIABLE].rstrip("\r\n")
-        chooser = PROFILE_VARIABLE
-    if bootstrap is not None or variable:
-        text = variable if bootstrap is None else bootstrap
+    bootstrap_from_variable = environment.get(BOOTSTRAP_VARIABLE, "")
+    profile_name = profile
+    profile_source = "--profile"
+    if profile_name is None and environment.get(PROFILE_VARIABLE):
+        profile_name = environment[PROFILE_VARIABLE].rstrip("\r\n")
+        profile_source = PROFILE_VARIABLE
+    if bootstrap is not None or bootstrap_from_variable:
+        text = bootstrap_from_variable if bootstrap is None else bootstrap
         source = BOOTSTRAP_VARIABLE if bootstrap is None else "--bootstrap"
         addresses = parse_addresses(text, source)
         note = ""
         if profile is not None:
             note = f"{source} overrides the addresses of --profile {profile}"
-        elif chosen is not None and bootstrap is None:
-            note = f"{source} overrides the addresses of {PROFILE_VARIABLE}={chosen}"
-        known = profiles.Profiles()
+        elif profile_name is not None and bootstrap is None:
+            note = f"{source} overrides the addresses of {PROFILE_VARIABLE}={profile_name}"
+        saved_profiles = profiles.Profiles()
         try:
-            known = profiles.load_profiles(profiles.profiles_file(environment))
-            if chosen is not None:
-                known.bootstrap_of(chosen)
+            saved_profiles = profiles.load_profiles(profiles.profiles_file(environment))
+            if profile_name is not None:
+                saved_profiles.bootstrap_of(profile_name)
         except CommandFailed:
             if profile is not None:  # Otherwise the addresses are enough.
                 raise
         return TargetCluster(
-            addresses, source, note, _matching_profile_security(addresses, chosen, known)
+            addresses,
+            source,
+            note,
+            _matching_profile_security(addresses, profile_name, saved_profiles),
         )
     try:
         path = profiles.profiles_file(environment)
     except CommandFailed:
-        if chosen is not None:
+        if profile_name is not None:
             raise
         return TargetCluster(
             (DEFAULT_ADDRESS,), "the default"
         )  # Without a home directory there are no profiles.
-    known = profiles.load_profiles(path)
-    if chosen is not None:
-        source = f"the profile {chosen!r} ({chooser})"
-    elif known.current is not None:
-        chosen = known.current
-        source = f"the current profile {known.current!r} ({path})"
+    saved_profiles = profiles.load_profiles(path)
+    if profile_name is not None:
+        source = f"the profile {profile_name!r} ({profile_source})"
+    elif saved_profiles.current is not None:
+        profile_name = saved_profiles.current
+        source = f"the current profile {saved_profiles.current!r} ({path})"
     else:
         note = ""
-        if known.bootstraps and DEFAULT_ADDRESS not in known.bootstraps.values():
+        if saved_profiles.bootstraps and DEFAULT_ADDRESS not in saved_profiles.bootstraps.values():
             note = (
                 f"no profile is current, so the command uses {DEFAULT_ADDRESS};"
                 " 'streamlog profile use NAME' chooses one"
@@ -188,31 +193,33 @@ def _resolve_by_precedence(
             (DEFAULT_ADDRESS,),
             "the default",
             note,
-            _matching_profile_security((DEFAULT_ADDRESS,), None, known),
+            _matching_profile_security((DEFAULT_ADDRESS,), None, saved_profiles),
         )
     try:
-        addresses_text = known.bootstrap_of(chosen)
+        addresses_text = saved_profiles.bootstrap_of(profile_name)
     except CommandFailed as failure:
         raise CommandFailed(f"{failure.message} (from {source})", EXIT_USAGE) from None
     addresses = parse_addresses(addresses_text, source)
-    return TargetCluster(addresses, source, profile_security=known.security.get(chosen, {}))
+    return TargetCluster(
+        addresses, source, profile_security=saved_profiles.security.get(profile_name, {})
+    )
 
 
 def _matching_profile_security(
-    addresses: tuple[str, ...], chosen: str | None, known: profiles.Profiles
+    addresses: tuple[str, ...], profile_name: str | None, saved_profiles: profiles.Profiles
 ) -> Mapping[str, str]:
     """Return the TLS and login settings of the profile that applies to these addresses.
 
     An explicitly chosen profile always applies. Otherwise the current profile applies if it has these
     addresses, or else the only profile that has them.
     """
-    fitting = [
+    matching_profiles = [
         name
-        for name, own in known.bootstraps.items()
-        if set(addresses) <= set(map(str.strip, own.split(",")))
+        for name, bootstrap in saved_profiles.bootstraps.items()
+        if set(addresses) <= set(map(str.strip, bootstrap.split(",")))
     ]
-    if chosen is None and known.current in fitting:
-        chosen = known.current
-    elif chosen is None and len(fitting) == 1:
-        chosen = fitting[0]
-    return known.security.get(chosen or "", {})
+    if profile_name is None and saved_profiles.current in matching_profiles:
+        profile_name = saved_profiles.current
+    elif profile_name is None and len(matching_profiles) == 1:
+        profile_name = matching_profiles[0]
+    return saved_profiles.security.get(profile_name or "", {})

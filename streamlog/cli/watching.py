@@ -76,14 +76,16 @@ async def watch(
         while True:
             began_s = time.monotonic()
             try:
-                seen = await poll()
+                poll_result = await poll()
                 poll_count += 1
                 if in_place:
-                    screen.show(draw(seen, time.time(), shutil.get_terminal_size().lines - 1))
+                    screen.show(
+                        draw(poll_result, time.time(), shutil.get_terminal_size().lines - 1)
+                    )
                 else:
-                    echo(draw(seen, time.time(), None))
+                    echo(draw(poll_result, time.time(), None))
                     sys.stdout.flush()
-                if poll_count == number or is_last(seen):
+                if poll_count == number or is_last(poll_result):
                     return
             except ClientError as error:
                 if not error.retriable:

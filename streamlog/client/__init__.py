@@ -372,10 +372,10 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name in __all__:
             for module in _MODULES_BY_NAME.get(name, _LAZY_MODULES):
-                found = getattr(import_module(module, __name__), name, None)
+                attribute = getattr(import_module(module, __name__), name, None)
                 # A module may also have imported another class of this name, such as `Message`.
-                if getattr(found, "__module__", "").startswith("streamlog."):
-                    return globals().setdefault(name, found)
+                if getattr(attribute, "__module__", "").startswith("streamlog."):
+                    return globals().setdefault(name, attribute)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:

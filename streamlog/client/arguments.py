@@ -40,8 +40,8 @@ def as_ms(duration: Milliseconds | None) -> float | None: ...
 def as_ms(duration: Milliseconds | None) -> float | None:
     """Convert a timedelta to whole milliseconds, rounding up. Return anything else unchanged."""
     if isinstance(duration, timedelta):
-        whole_ms, rest = divmod(duration, timedelta(milliseconds=1))
-        return whole_ms + bool(rest)
+        whole_ms, remainder = divmod(duration, timedelta(milliseconds=1))
+        return whole_ms + bool(remainder)
     return duration
 
 
@@ -54,13 +54,13 @@ def check_range(
     """
     if (none and value is None) or (zero and value == 0):
         return
-    besides = "None and " * none + "0 and " * zero
-    allowed = f"allowed are {besides}{low:,} to {high:,}"
+    extra_values_text = "None and " * none + "0 and " * zero
+    allowed_text = f"allowed are {extra_values_text}{low:,} to {high:,}"
     is_number = isinstance(value, Real) and not isinstance(value, bool)
     if not is_number:
-        raise TypeError(f"{name} is {value!r}, of type {type(value).__name__}; {allowed}")
+        raise TypeError(f"{name} is {value!r}, of type {type(value).__name__}; {allowed_text}")
     if not low <= value <= high:
-        raise ValueError(f"{name} is {value}; {allowed}")
+        raise ValueError(f"{name} is {value}; {allowed_text}")
 
 
 def checked_int(name: str, value: Any, low: int, high: int, *, zero: bool = False) -> int:
@@ -102,14 +102,14 @@ def checked_settings(values: object) -> dict[str, str]:
     """
     if values is None:
         return {}
-    found: dict[str, str] = {}
+    texts_by_key: dict[str, str] = {}
     try:
-        by_name = dict(values)  # type: ignore[call-overload]
+        values_by_key = dict(values)  # type: ignore[call-overload]
     except (TypeError, ValueError):
         raise TypeError(
             f"config is {values!r}, of type {type(values).__name__}; give a dict"
         ) from None
-    for key, value in by_name.items():
+    for key, value in values_by_key.items():
         check_text(**{"a setting's name": key})
         if isinstance(value, timedelta):
             if not key.endswith(".ms"):
@@ -123,16 +123,16 @@ def checked_settings(values: object) -> dict[str, str]:
             raise TypeError(
                 f"setting {key} is {value!r}, of type {type(value).__name__}; give a str"
             )
-        found[key] = str(value)
-    return found
+        texts_by_key[key] = str(value)
+    return texts_by_key
 
 
 def checked_string_list(name: str, values: object) -> list[str]:
     """Validate a list of strings. A single string counts as a list of one."""
-    found = [values] if isinstance(values, str) else checked_list(name, values)
-    for value in found:
+    strings = [values] if isinstance(values, str) else checked_list(name, values)
+    for value in strings:
         check_text(**{name: value})
-    return found
+    return strings
 
 
 def check_text(**texts: object) -> None:
@@ -198,14 +198,14 @@ def checked_topic_partition(pair: object) -> TopicPartition:
 def checked_partition_number(number: object) -> int:
     """Validate the number of a partition."""
     try:
-        found = index(number)  # type: ignore[arg-type]
+        partition_number = index(number)  # type: ignore[arg-type]
     except TypeError:
         raise TypeError(
             f"partition is {number!r}, of type {type(number).__name__}; give a whole number"
         ) from None
-    if found < 0:
-        raise ValueError(f"partition is {found}; it must not be negative")
-    return found
+    if partition_number < 0:
+        raise ValueError(f"partition is {partition_number}; it must not be negative")
+    return partition_number
 
 
 def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
@@ -213,10 +213,10 @@ def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
 
     This lets `pause([("orders", 0)])` mean the same as `pause(("orders", 0))`.
     """
-    items = checked_list("partitions", pairs, "pairs (topic, number)")
-    if len(items) == 1 and _is_collection_of_pairs(items[0]):
-        items = list(items[0])
-    return [checked_topic_partition(pair) for pair in items]
+    partition_pairs = checked_list("partitions", pairs, "pairs (topic, number)")
+    if len(partition_pairs) == 1 and _is_collection_of_pairs(partition_pairs[0]):
+        partition_pairs = list(partition_pairs[0])
+    return [checked_topic_partition(topic_and_number) for topic_and_number in partition_pairs]
 
 
 def checked_partition_mapping(name: str, values: object) -> dict[TopicPartition, Any]:
@@ -225,14 +225,17 @@ def checked_partition_mapping(name: str, values: object) -> dict[TopicPartition,
         raise TypeError(
             f"{name} are {values!r}; give a dict with pairs (topic, number) as its keys"
         )
-    return {checked_topic_partition(pair): value for pair, value in values.items()}
+    return {
+        checked_topic_partition(topic_and_number): value
+        for topic_and_number, value in values.items()
+    }
 
 
 def _is_collection_of_pairs(value: object) -> bool:
     return (
         isinstance(value, Iterable)
         and not isinstance(value, str | bytes | Mapping)
-        and all(isinstance(each, tuple | list) for each in value)
+        and all(isinstance(element, tuple | list) for element in value)
     )
 
 
@@ -241,10 +244,10 @@ def checked_time_ms(name: str, time: object) -> int:
 
     Raises ValueError for a number whose size shows that it is in another unit, such as seconds.
     """
-    found = to_unix_ms(name, time)
+    time_ms = to_unix_ms(name, time)
     if not isinstance(time, datetime):
-        check_is_milliseconds(name, found)
-    return found
+        check_is_milliseconds(name, time_ms)
+    return time_ms
 
 
 def checked_expiry_ms(name: str, time: object) -> int:
@@ -252,13 +255,13 @@ def checked_expiry_ms(name: str, time: object) -> int:
 
     Also raises ValueError for a number so small that it was probably meant as a duration.
     """
-    found = checked_time_ms(name, time)
-    if found in _DURATIONS_MS and not isinstance(time, datetime):
+    expiry_ms = checked_time_ms(name, time)
+    if expiry_ms in _DURATIONS_MS and not isinstance(time, datetime):
         raise ValueError(
-            f"{name} is {found}, which was decades ago in Unix milliseconds; give a point in time"
+            f"{name} is {expiry_ms}, which was decades ago in Unix milliseconds; give a point in time"
             " and not a duration, such as datetime.now(UTC) + timedelta(minutes=5)"
         )
-    return found
+    return expiry_ms
 
 
 def to_unix_ms(name: str, time: object, bits: int = 63) -> int:
@@ -274,12 +277,12 @@ def to_unix_ms(name: str, time: object, bits: int = 63) -> int:
             )
         return int(time.timestamp() * 1_000)
     try:
-        found = index(time)  # type: ignore[arg-type]
+        time_ms = index(time)  # type: ignore[arg-type]
     except TypeError:
         raise TypeError(
             f"{name} is {time!r}, of type {type(time).__name__};"
             " give whole milliseconds since 1970 or a datetime with a time zone"
         ) from None
-    if abs(found) >= 1 << bits:
-        raise ValueError(f"{name} is {found}; allowed are -2^{bits} + 1 to 2^{bits} - 1")
-    return found
+    if abs(time_ms) >= 1 << bits:
+        raise ValueError(f"{name} is {time_ms}; allowed are -2^{bits} + 1 to 2^{bits} - 1")
+    return time_ms

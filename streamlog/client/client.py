@@ -490,8 +490,8 @@ class Client(ScheduledMessageMethods):
                 print(record.key, record.value)
             ```
         """
-        wanted = checked_read_selection(topics, pattern, partitions, start, end)
-        return self._create_reading(wanted, {"below_start": "earliest", **options})
+        selection = checked_read_selection(topics, pattern, partitions, start, end)
+        return self._create_reading(selection, {"below_start": "earliest", **options})
 
     def read_splits(self, splits: Split | Iterable[Split], **options: Any) -> Reading:
         """Return an iterator over the records of splits, which may come from another process.
@@ -530,16 +530,16 @@ class Client(ScheduledMessageMethods):
         self._metadata = self._metadata or ClusterMetadata(**self.settings)
         return self._metadata
 
-    def _create_child(self, kind: type[ChildT], options: dict[str, Any]) -> ChildT:
+    def _create_child(self, child_class: type[ChildT], options: dict[str, Any]) -> ChildT:
         if self._closed:
             raise closed_error("client")
-        made = kind(**{**self.settings, **options})
-        self._children.add(made)
-        return made
+        child = child_class(**{**self.settings, **options})
+        self._children.add(child)
+        return child
 
     def _queues(self) -> list[Queue]:
         """Return the queues that this client has made and that are still in use."""
-        return [each for each in self._children if isinstance(each, Queue)]
+        return [child for child in self._children if isinstance(child, Queue)]
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
         """Close everything that this client has created, and then its connections.
@@ -559,8 +559,8 @@ class Client(ScheduledMessageMethods):
         timeout_ms = as_ms(timeout_ms)
         check_range("timeout_ms", timeout_ms, 0, 86_400_000, none=True)
         if is_called_by_handler(self._queues()):
-            for each in self._queues():
-                each.stop()
+            for queue in self._queues():
+                queue.stop()
             close_in_background(self.close(timeout_ms))
             return
         await self._close(timeout_ms, timeout_ms)
@@ -577,9 +577,9 @@ class Client(ScheduledMessageMethods):
         self._closed = True
         await self._request_reply.close()
         errors: list[ClientError] = []
-        for each in sorted(self._children, key=lambda made: isinstance(made, Producer)):
+        for child in sorted(self._children, key=lambda child: isinstance(child, Producer)):
             try:
-                await (each.close(timeout_ms) if isinstance(each, Producer) else each.close())
+                await (child.close(timeout_ms) if isinstance(child, Producer) else child.close())
             except ClientError as error:
                 errors.append(error)
         await self._queue_sender.close()
@@ -595,7 +595,7 @@ class Client(ScheduledMessageMethods):
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
             await self._close(None, None if error is None else CLOSE_AFTER_ERROR_MS)
-        except ClientError as lost:
+        except ClientError as close_error:
             if error is None:
                 raise
-            error.add_note(str(lost))
+            error.add_note(str(close_error))

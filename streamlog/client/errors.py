@@ -457,22 +457,22 @@ def error_from_transport(error: TransportError, address: str) -> ClientError:
     it took effect.
     """
     details = status_details.decode(error.details)
-    sent = not isinstance(error, NotSent)
+    was_sent = not isinstance(error, NotSent)
     if details is None or not details.reason:
         message = f"{address}: {error.message or 'the call failed'}"
         retriable = error.code in _RETRIABLE_CODES or error.code == CANCELLED
-        kind = ConnectionLost if retriable else ClientError
+        error_class = ConnectionLost if retriable else ClientError
         if isinstance(error, TlsError):
-            kind = TlsFailed
-        return kind(message, code=error.code, retriable=retriable, indefinite=sent)
-    known = Reason.__members__.get(details.reason)
+            error_class = TlsFailed
+        return error_class(message, code=error.code, retriable=retriable, indefinite=was_sent)
+    known_reason = Reason.__members__.get(details.reason)
     return _ERROR_CLASS_BY_REASON.get(details.reason, ClientError)(
         details.message or error.message,
         reason=details.reason,
         code=details.code or error.code,
         metadata=details.metadata,
-        retriable=known.info.retriable if known else error.code in _RETRIABLE_CODES,
-        indefinite=sent and (known is None or known.info.indefinite),
+        retriable=known_reason.info.retriable if known_reason else error.code in _RETRIABLE_CODES,
+        indefinite=was_sent and (known_reason is None or known_reason.info.indefinite),
         retry_after_ms=details.retry_after_ms,
     )
 
@@ -498,12 +498,12 @@ def as_client_error(error: Exception) -> ClientError:
     """
     if isinstance(error, ClientError):
         return error
-    kind = "" if isinstance(error, ValueError | TypeError) else f"{type(error).__name__}: "
-    refused = RecordRejected(
-        f"{kind}{error}", reason=Reason.INVALID_REQUEST.name, code=INVALID_ARGUMENT
+    type_prefix = "" if isinstance(error, ValueError | TypeError) else f"{type(error).__name__}: "
+    rejection = RecordRejected(
+        f"{type_prefix}{error}", reason=Reason.INVALID_REQUEST.name, code=INVALID_ARGUMENT
     )
-    refused.__cause__ = error
-    return refused
+    rejection.__cause__ = error
+    return rejection
 
 
 def client_defect_error(what: str, error: BaseException) -> ClientDefect:
@@ -516,10 +516,10 @@ def client_defect_error(what: str, error: BaseException) -> ClientDefect:
 
 def copy_error(error: ClientError, *, indefinite: bool | None = None) -> ClientError:
     """Copy an error that goes to several callers or callbacks, because each of them may modify it."""
-    copied = copy.copy(error)
+    error_copy = copy.copy(error)
     if indefinite is not None:
-        copied.indefinite = indefinite
-    return copied
+        error_copy.indefinite = indefinite
+    return error_copy
 
 
 def is_access_error(error: ClientError) -> bool:

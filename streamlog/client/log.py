@@ -19,12 +19,12 @@ class _FormatterWithValues(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         """Return the usual line, followed by `name=value` for each value."""
-        values = (
-            f"{name}={each!r}"
-            for name, each in vars(record).items()
+        formatted_values = (
+            f"{name}={value!r}"
+            for name, value in vars(record).items()
             if name not in _STANDARD_ATTRIBUTES
         )
-        return " ".join([super().formatMessage(record), *values])
+        return " ".join([super().formatMessage(record), *formatted_values])
 
 
 class _LastResortHandler(logging.Handler):

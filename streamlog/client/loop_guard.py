@@ -74,8 +74,8 @@ class LoopGuard:
             "make it after the fork",
         )
 
-    def _wrong_use_error(self, how: str, remedy: str) -> WrongUse:
-        return WrongUse(f"the {self._name_in_errors} {how}; {remedy}")
+    def _wrong_use_error(self, problem: str, remedy: str) -> WrongUse:
+        return WrongUse(f"the {self._name_in_errors} {problem}; {remedy}")
 
 
 _USE_SYNC_HINT = "use streamlog.client.sync from threads and scripts"

@@ -24,25 +24,25 @@ def plan_next_micro_batch(
     micro-batch gets at most `limit` offsets, shared evenly among the partitions that have unread ones.
     A new partition is read from its start.
     """
-    known = _splits_by_partition(position)
-    behind = []
+    previous_splits = _splits_by_partition(position)
+    lags_and_splits = []
     for key, log in _splits_by_partition(logs).items():
-        read = known.get(key, replace(log, end=log.start))
-        read = replace(read, end=max(read.end, log.start))
-        behind.append((max(log.end - read.end, 0), read))
-    following = []
-    for index, (lag, read) in enumerate(sorted(behind)):
-        step = min(lag, limit // (len(behind) - index))
-        limit -= step
-        following.append(replace(read, end=read.end + step))
-    return sorted(following)
+        read_split = previous_splits.get(key, replace(log, end=log.start))
+        read_split = replace(read_split, end=max(read_split.end, log.start))
+        lags_and_splits.append((max(log.end - read_split.end, 0), read_split))
+    next_splits = []
+    for index, (lag, read_split) in enumerate(sorted(lags_and_splits)):
+        offset_count = min(lag, limit // (len(lags_and_splits) - index))
+        limit -= offset_count
+        next_splits.append(replace(read_split, end=read_split.end + offset_count))
+    return sorted(next_splits)
 
 
 def splits_between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
     """Return the offset ranges that a micro-batch reads to get from position `start` to `end`."""
-    known = _splits_by_partition(start)
+    previous_splits = _splits_by_partition(start)
     return [
-        replace(split, start=known[key].end) if key in known else split
+        replace(split, start=previous_splits[key].end) if key in previous_splits else split
         for key, split in _splits_by_partition(end).items()
     ]
 
@@ -52,22 +52,24 @@ def describe_data_loss(position: Sequence[Split], logs: Sequence[Split]) -> list
 
     `position` says how far each partition has been read, and `logs` has the offset ranges that exist.
     """
-    known = _splits_by_partition(position)
-    there = _splits_by_partition(logs)
-    topics = {(read.cluster_id, read.topic_id) for read in known.values()}
-    found = [
-        f"{read.topic}/{read.partition} was deleted, is in another cluster, or is not selected now"
-        for key, read in known.items()
-        if key not in there
+    previous_splits = _splits_by_partition(position)
+    existing_logs = _splits_by_partition(logs)
+    topics = {
+        (read_split.cluster_id, read_split.topic_id) for read_split in previous_splits.values()
+    }
+    loss_messages = [
+        f"{read_split.topic}/{read_split.partition} was deleted, is in another cluster, or is not selected now"
+        for key, read_split in previous_splits.items()
+        if key not in existing_logs
     ]
-    for key, log in there.items():
+    for key, log in existing_logs.items():
         name = f"{log.topic}/{log.partition}"
-        offset = known[key].end if key in known else 0
+        offset = previous_splits[key].end if key in previous_splits else 0
         if offset < log.start and (log.cluster_id, log.topic_id) in topics:
-            found.append(f"offsets {offset} to {log.start} of {name} were deleted unread")
+            loss_messages.append(f"offsets {offset} to {log.start} of {name} were deleted unread")
         elif offset > log.end:
-            found.append(f"{name} was read to offset {offset}, and ends at {log.end} now")
-    return found
+            loss_messages.append(f"{name} was read to offset {offset}, and ends at {log.end} now")
+    return loss_messages
 
 
 def _splits_by_partition(splits: Iterable[Split]) -> dict[tuple[str, int, int], Split]:

@@ -92,14 +92,14 @@ class ReadSelection:
                 f"pattern {self.pattern!r} is not a regular expression: {error}"
             ) from None
         for name in ("start", "end"):
-            place = getattr(self, name)
-            if isinstance(place, datetime | timedelta):
-                check_start_time(name, place)
-            elif isinstance(place, int):
-                check_range(name, place, 0, 2**63 - 1)
-            elif place not in ("earliest", "latest", "now"):
+            read_bound = getattr(self, name)
+            if isinstance(read_bound, datetime | timedelta):
+                check_start_time(name, read_bound)
+            elif isinstance(read_bound, int):
+                check_range(name, read_bound, 0, 2**63 - 1)
+            elif read_bound not in ("earliest", "latest", "now"):
                 raise ValueError(
-                    f"{name} is {place!r}; allowed are 'earliest', 'now', an offset, a datetime with"
+                    f"{name} is {read_bound!r}; allowed are 'earliest', 'now', an offset, a datetime with"
                     " a time zone and a timedelta (time before now)"
                 )
 
@@ -262,17 +262,19 @@ class Reading:
                 "columns are made without deserializers; leave them out, and give values='json',"
                 " values='schema' or the class of a protobuf message"
             )
-        infers = isinstance(values, str) and values in ("json", "schema")
-        layout = None if infers else ArrowLayout(values, keep_invalid)
+        should_infer_schema = isinstance(values, str) and values in ("json", "schema")
+        layout = None if should_infer_schema else ArrowLayout(values, keep_invalid)
         async with self._make_consumer() as consumer, self._make_admin() as admin:
             ranges = await self._resolve_ranges(consumer)
             cache = SchemaCache(admin)
             if layout is None:
-                first = self._start_scan(consumer, ranges)
+                inference_scan = self._start_scan(consumer, ranges)
                 if values == "json":
-                    fields = await infer_schema(first, keep_invalid, threads)
+                    fields = await infer_schema(inference_scan, keep_invalid, threads)
                 else:
-                    fields = await infer_registered_schema(first, cache, keep_invalid, threads)
+                    fields = await infer_registered_schema(
+                        inference_scan, cache, keep_invalid, threads
+                    )
                 layout = ArrowLayout(fields, keep_invalid)
                 consumer.assign([])  # This clears the pauses of the first pass.
             scan = self._start_scan(consumer, ranges)
@@ -359,13 +361,20 @@ class Reading:
                     print(record.offset)
             ```
         """
-        most = OFFSET_MAX if max_records is None else max_records
-        most = checked_int("max_records", most, 1, OFFSET_MAX)
+        split_records_max = OFFSET_MAX if max_records is None else max_records
+        split_records_max = checked_int("max_records", split_records_max, 1, OFFSET_MAX)
         async with self._make_consumer() as consumer:
             ranges = await self._resolve_ranges(consumer)
-            ids = await self._topic_and_cluster_ids(consumer, [each.pair.topic for each in ranges])
-        whole = [Split(*pair, start, end, *ids[pair.topic]) for pair, start, end in ranges]
-        return [part for split in whole for part in divide_split(split, most)]
+            ids = await self._topic_and_cluster_ids(
+                consumer, [offset_range.pair.topic for offset_range in ranges]
+            )
+        undivided_splits = [
+            Split(*topic_partition, start, end, *ids[topic_partition.topic])
+            for topic_partition, start, end in ranges
+        ]
+        return [
+            part for split in undivided_splits for part in divide_split(split, split_records_max)
+        ]
 
     def _start_scan(self, consumer: Consumer, ranges: list[OffsetRange]) -> OffsetRangeScan:
         self._record_count = 0
@@ -373,21 +382,28 @@ class Reading:
         return self._scan
 
     async def _resolve_ranges(self, consumer: Consumer) -> list[OffsetRange]:
-        wanted = self._selection
-        if not isinstance(wanted, ReadSelection):
-            ids = await self._topic_and_cluster_ids(consumer, [split.topic for split in wanted])
-            for split in wanted:
+        selection = self._selection
+        if not isinstance(selection, ReadSelection):
+            ids = await self._topic_and_cluster_ids(consumer, [split.topic for split in selection])
+            for split in selection:
                 check_same_topic(split, *ids[split.topic])
             return [
                 OffsetRange(TopicPartition(split.topic, split.partition), split.start, split.end)
-                for split in wanted
+                for split in selection
             ]
-        pairs = await self._selected_partitions(consumer, wanted)
-        first = await consumer.beginning_offsets(pairs)
-        last = await consumer.end_offsets(pairs)
-        starts = await self._resolve_start_or_end(consumer, wanted.start, first, last)
-        ends = await self._resolve_start_or_end(consumer, wanted.end, first, last)
-        return [OffsetRange(pair, start, max(start, ends[pair])) for pair, start in starts.items()]
+        partitions = await self._selected_partitions(consumer, selection)
+        beginning_offsets = await consumer.beginning_offsets(partitions)
+        end_offsets = await consumer.end_offsets(partitions)
+        range_starts = await self._resolve_start_or_end(
+            consumer, selection.start, beginning_offsets, end_offsets
+        )
+        range_ends = await self._resolve_start_or_end(
+            consumer, selection.end, beginning_offsets, end_offsets
+        )
+        return [
+            OffsetRange(topic_partition, start, max(start, range_ends[topic_partition]))
+            for topic_partition, start in range_starts.items()
+        ]
 
     async def _topic_and_cluster_ids(
         self, consumer: Consumer, topics: list[str]
@@ -398,44 +414,63 @@ class Reading:
         return {name: (ids[name], metadata.connections.cluster_id) for name in ids}
 
     async def _selected_partitions(
-        self, consumer: Consumer, wanted: ReadSelection
+        self, consumer: Consumer, selection: ReadSelection
     ) -> list[TopicPartition]:
-        topics = dict.fromkeys(wanted.topics)
-        if wanted.pattern:
-            matches = re.compile(wanted.pattern).fullmatch
+        topics = dict.fromkeys(selection.topics)
+        if selection.pattern:
+            matches = re.compile(selection.pattern).fullmatch
             async with self._make_admin() as admin:
                 names = [topic.name for topic in await admin.list_topics()]
             topics |= {
-                n: None for n in names if matches(n) and not n.startswith(INTERNAL_TOPIC_PREFIX)
+                name: None
+                for name in names
+                if matches(name) and not name.startswith(INTERNAL_TOPIC_PREFIX)
             }
-        pairs: list[TopicPartition] = []
+        partitions: list[TopicPartition] = []
         for topic in topics:
-            there = await consumer.partitions_for(topic)
-            for number in there if wanted.partitions is None else wanted.partitions:
-                if number >= len(there):
-                    raise ValueError(f"{topic} has partitions 0 to {len(there) - 1}, not {number}")
-                pairs.append(TopicPartition(topic, number))
-        return pairs
+            existing_partitions = await consumer.partitions_for(topic)
+            for partition in (
+                existing_partitions if selection.partitions is None else selection.partitions
+            ):
+                if partition >= len(existing_partitions):
+                    raise ValueError(
+                        f"{topic} has partitions 0 to {len(existing_partitions) - 1}, not {partition}"
+                    )
+                partitions.append(TopicPartition(topic, partition))
+        return partitions
 
     async def _resolve_start_or_end(
         self,
         consumer: Consumer,
-        place: ReadBound,
-        first: dict[TopicPartition, int],
-        last: dict[TopicPartition, int],
+        read_bound: ReadBound,
+        beginning_offsets: dict[TopicPartition, int],
+        end_offsets: dict[TopicPartition, int],
     ) -> dict[TopicPartition, int]:
         """Convert the reading's `start` or `end` to an offset in each partition.
 
-        The offsets stay between the partitions' `first` and `last` offsets.
+        The offsets stay between the partitions' `beginning_offsets` and `end_offsets`.
         """
-        if place == "earliest":
-            return first
-        if place in ("latest", "now"):
-            return last
-        if isinstance(place, int):
-            return {pair: min(max(place, first[pair]), last[pair]) for pair in first}
-        assert isinstance(place, datetime | timedelta)
+        if read_bound == "earliest":
+            return beginning_offsets
+        if read_bound in ("latest", "now"):
+            return end_offsets
+        if isinstance(read_bound, int):
+            return {
+                topic_partition: min(
+                    max(read_bound, beginning_offsets[topic_partition]),
+                    end_offsets[topic_partition],
+                )
+                for topic_partition in beginning_offsets
+            }
+        assert isinstance(read_bound, datetime | timedelta)
         now_ms = self._clock.wall_ms()
-        time = start_time_to_unix_ms(place, now_ms) if isinstance(place, timedelta) else place
-        found = await consumer.offsets_for_times(dict.fromkeys(first, time))
-        return {pair: min(at.offset, last[pair]) for pair, at in found.items()}
+        time = (
+            start_time_to_unix_ms(read_bound, now_ms)
+            if isinstance(read_bound, timedelta)
+            else read_bound
+        )
+        lookup_results = await consumer.offsets_for_times(dict.fromkeys(beginning_offsets, time))
+        return {
+            topic_partition: min(lookup_result.offset, end_offsets[topic_partition])
+            for topic_partition, lookup_result in lookup_results.items()
+        }

@@ -49,9 +49,9 @@ class OffsetRangeScan:
         self._consumer = consumer
         self._transaction_watch = prepare_bounded_read(consumer)
         self._remaining_ranges: dict[TopicPartition, deque[tuple[int, int]]] = {}
-        for pair, start, end in ranges:
+        for topic_partition, start, end in ranges:
             if start < end:
-                self._remaining_ranges.setdefault(pair, deque()).append((start, end))
+                self._remaining_ranges.setdefault(topic_partition, deque()).append((start, end))
         self._checksum_retries: dict[TopicPartition, int] = {}
         self.offsets_total = sum(end - start for _, start, end in ranges)
         self.offsets_passed = 0
@@ -63,15 +63,17 @@ class OffsetRangeScan:
         """
         await self._assign_and_seek()
         while self._remaining_ranges:
-            polled = await self._consumer.getmany(timeout_ms=POLL_MS)
-            for pair, records in polled.items():
-                _, end = self._remaining_ranges[pair][0]
+            records_by_partition = await self._consumer.getmany(timeout_ms=POLL_MS)
+            for topic_partition, records in records_by_partition.items():
+                _, end = self._remaining_ranges[topic_partition][0]
                 if records[-1].offset >= end:
-                    records = [each for each in records if each.offset < end]
+                    records = [record for record in records if record.offset < end]
                 if records:
-                    yield ConsumerBatch(pair.topic, pair.partition, records)
-                await self._advance_range(pair, await self._consumer.position(pair))
-            if not polled:
+                    yield ConsumerBatch(topic_partition.topic, topic_partition.partition, records)
+                await self._advance_range(
+                    topic_partition, await self._consumer.position(topic_partition)
+                )
+            if not records_by_partition:
                 await self._advance_all_ranges()
 
     async def batch_slices(self) -> AsyncGenerator[BatchSlice, None]:
@@ -84,60 +86,64 @@ class OffsetRangeScan:
         while self._remaining_ranges:
             try:
                 async with asyncio.timeout(POLL_MS / 1_000):
-                    stored = await anext(batches)
+                    stored_batch = await anext(batches)
             except TimeoutError:
                 await self._advance_all_ranges()
                 # A fetch retries forever, but this call raises if the leaders are unreachable.
                 await self._consumer.end_offsets(self._remaining_ranges)
                 batches = self._consumer.stored_batches()
                 continue
-            pair = TopicPartition(stored.topic, stored.partition)
-            start, end = self._remaining_ranges[pair][0]
-            if not stored.batch.format_and_flags & CONTROL:
-                if not self._has_valid_checksum(pair, stored):
-                    await self._consumer.seek(pair, stored.from_offset)
+            topic_partition = TopicPartition(stored_batch.topic, stored_batch.partition)
+            start, end = self._remaining_ranges[topic_partition][0]
+            if not stored_batch.batch.format_and_flags & CONTROL:
+                if not self._has_valid_checksum(topic_partition, stored_batch):
+                    await self._consumer.seek(topic_partition, stored_batch.from_offset)
                     continue
-                yield BatchSlice(stored.topic, stored.batch, start, end)
-            await self._advance_range(pair, stored.end_offset)
+                yield BatchSlice(stored_batch.topic, stored_batch.batch, start, end)
+            await self._advance_range(topic_partition, stored_batch.end_offset)
 
-    def _has_valid_checksum(self, pair: TopicPartition, stored: StoredBatch) -> bool:
+    def _has_valid_checksum(
+        self, topic_partition: TopicPartition, stored_batch: StoredBatch
+    ) -> bool:
         """Return whether a batch's checksum is correct. If not, the caller fetches the batch again.
 
         The check must come before later batches are read. Raises DataCorrupt after repeated failures,
         or if a retry cannot help.
         """
-        retries = self._checksum_retries.pop(pair, 0)
+        retry_count = self._checksum_retries.pop(topic_partition, 0)
         try:
-            checked_payload(stored.batch, stored.topic)
+            checked_payload(stored_batch.batch, stored_batch.topic)
         except DataCorrupt as error:
-            if not error.retriable or retries == CORRUPT_RETRIES_MAX:
+            if not error.retriable or retry_count == CORRUPT_RETRIES_MAX:
                 raise
-            self._checksum_retries[pair] = retries + 1
+            self._checksum_retries[topic_partition] = retry_count + 1
             return False
         return True
 
     async def _assign_and_seek(self) -> None:
         self._consumer.assign(list(self._remaining_ranges), start="earliest")
-        for pair, ranges in self._remaining_ranges.items():
-            await self._consumer.seek(pair, ranges[0][0])
+        for topic_partition, ranges in self._remaining_ranges.items():
+            await self._consumer.seek(topic_partition, ranges[0][0])
 
     async def _advance_all_ranges(self) -> None:
         """Shorten every partition's remaining range to the consumer's position, after an empty poll.
 
         A position can move without any records, past an offset gap or records that retention deleted.
         """
-        for pair in list(self._remaining_ranges):
-            await self._advance_range(pair, await self._consumer.position(pair))
+        for topic_partition in list(self._remaining_ranges):
+            await self._advance_range(
+                topic_partition, await self._consumer.position(topic_partition)
+            )
         await self._transaction_watch.warn_if_blocked(self._remaining_ranges)
 
-    async def _advance_range(self, pair: TopicPartition, position: int) -> None:
-        ranges = self._remaining_ranges[pair]
+    async def _advance_range(self, topic_partition: TopicPartition, position: int) -> None:
+        ranges = self._remaining_ranges[topic_partition]
         start, end = ranges.popleft()
         self.offsets_passed += min(position, end) - start
         if position < end:
             ranges.appendleft((position, end))
         elif ranges:
-            await self._consumer.seek(pair, ranges[0][0])
+            await self._consumer.seek(topic_partition, ranges[0][0])
         else:
-            del self._remaining_ranges[pair]
-            self._consumer.pause(pair)
+            del self._remaining_ranges[topic_partition]
+            self._consumer.pause(topic_partition)

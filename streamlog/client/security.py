@@ -99,8 +99,8 @@ class Security:
             raise TypeError(f"tls is {self.tls!r}; give True or False")
         check_text(user="" if self.user is None else self.user, mechanism=self.mechanism)
         if self.mechanism not in MECHANISMS:
-            allowed = " and ".join(MECHANISMS)
-            raise ValueError(f"mechanism is {self.mechanism!r}; allowed are {allowed}")
+            allowed_mechanisms = " and ".join(MECHANISMS)
+            raise ValueError(f"mechanism is {self.mechanism!r}; allowed are {allowed_mechanisms}")
         if self.password is not None:
             checked_password("password", self.password)
         if self.token is not None and not callable(self.token):

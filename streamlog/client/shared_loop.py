@@ -111,15 +111,15 @@ class SharedLoop:
 
     def close_all_clients(self) -> None:
         """Close all open clients, because the program is exiting."""
-        ending = [calls.close_in_background() for calls in list(self._open_clients)]
-        _, late = wait(ending, EXIT_TIMEOUT_S)
+        close_futures = [calls.close_in_background() for calls in list(self._open_clients)]
+        _, unfinished_futures = wait(close_futures, EXIT_TIMEOUT_S)
         with self._lock:
             self._stop_loop_if_unused()
-        if ending:
+        if close_futures:
             wait_for_grpc_shutdown()  # gRPC's thread must not outlive the interpreter.
-        if late:
+        if unfinished_futures:
             warnings.warn(
-                f"{len(late)} clients were not closed, and did not end within {EXIT_TIMEOUT_S:.0f} s"
+                f"{len(unfinished_futures)} clients were not closed, and did not end within {EXIT_TIMEOUT_S:.0f} s"
                 " when the program ended; call close(), or use them in `with`",
                 RuntimeWarning,
                 stacklevel=1,
@@ -158,8 +158,8 @@ class LoopCalls:
     def close_in_background(self) -> Future[None]:
         """Start to close an object that the application has not closed. Any thread may call this."""
         if self._background_close_lock.acquire(blocking=False):
-            ending = asyncio.run_coroutine_threadsafe(self._close_abandoned(), self._loop)
-            ending.add_done_callback(lambda _: self._ended.set_result(None))
+            close_future = asyncio.run_coroutine_threadsafe(self._close_abandoned(), self._loop)
+            close_future.add_done_callback(lambda _: self._ended.set_result(None))
         return self._ended
 
     async def _close_abandoned(self) -> None:
@@ -352,10 +352,10 @@ async def _finish_remaining_tasks() -> None:
     """
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     if tasks:
-        _, late = await asyncio.wait(tasks, timeout=END_TIMEOUT_S)
-        for task in late:
+        _, unfinished_tasks = await asyncio.wait(tasks, timeout=END_TIMEOUT_S)
+        for task in unfinished_tasks:
             task.cancel()
-        await asyncio.gather(*late, return_exceptions=True)
+        await asyncio.gather(*unfinished_tasks, return_exceptions=True)
 
 
 def _register_at_exit(end: Callable[[], None]) -> None:

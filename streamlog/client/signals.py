@@ -31,26 +31,26 @@ _REPLACED_HANDLERS: Final[dict[int, tuple[Handler, Any]]] = {}
 """For each signal that was taken over: this module's handler, and the one that it replaced."""
 
 
-def _install_handler_if_default(number: int, handler: Handler) -> bool:
+def _install_handler_if_default(signal_number: int, handler: Handler) -> bool:
     """Install a signal handler unless the application has its own. Return whether it was installed."""
     if threading.current_thread() is not threading.main_thread():
         return False
-    current = signal.getsignal(number)
-    owner = getattr(getattr(current, "func", None), "__self__", None)
-    is_default = current in (signal.SIG_DFL, signal.default_int_handler)
+    current_handler = signal.getsignal(signal_number)
+    owner = getattr(getattr(current_handler, "func", None), "__self__", None)
+    is_default = current_handler in (signal.SIG_DFL, signal.default_int_handler)
     if not (is_default or isinstance(owner, asyncio.Runner)):
         return False
-    _REPLACED_HANDLERS[number] = handler, current
-    signal.signal(number, handler)
+    _REPLACED_HANDLERS[signal_number] = handler, current_handler
+    signal.signal(signal_number, handler)
     return True
 
 
 def _restore_handlers() -> None:
     """Restore the signal handlers that this module replaced, unless the application has set others."""
     while _REPLACED_HANDLERS:
-        number, (ours, previous) = _REPLACED_HANDLERS.popitem()
-        if signal.getsignal(number) == ours:
-            signal.signal(number, previous)
+        signal_number, (installed_handler, previous_handler) = _REPLACED_HANDLERS.popitem()
+        if signal.getsignal(signal_number) == installed_handler:
+            signal.signal(signal_number, previous_handler)
 
 
 os.register_at_fork(after_in_child=_restore_handlers)  # A child has none of its parent's workers.

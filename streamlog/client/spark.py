@@ -161,25 +161,28 @@ class _DataSourceOptions:
     """
 
     def __init__(self, options: Mapping[str, str], *own_options: str) -> None:
-        allowed = (*_OPTIONS, *own_options, *_SECURITY_OPTIONS)
-        if unknown := {*map(str.lower, options)} - {*map(str.lower, allowed), "path"}:
+        allowed_options = (*_OPTIONS, *own_options, *_SECURITY_OPTIONS)
+        if unknown_options := {*map(str.lower, options)} - {
+            *map(str.lower, allowed_options),
+            "path",
+        }:
             raise ValueError(
-                f"there is no option {min(unknown)!r}; allowed are {', '.join(allowed)}"
+                f"there is no option {min(unknown_options)!r}; allowed are {', '.join(allowed_options)}"
             )
         if "bootstrap" not in options:
             raise ValueError("the option bootstrap is missing; give host:port of some nodes")
-        if (form := options.get("values", "bytes")) not in ("bytes", "schema"):
-            raise ValueError(f"values is {form!r}; allowed are bytes and schema")
+        if (value_format := options.get("values", "bytes")) not in ("bytes", "schema"):
+            raise ValueError(f"values is {value_format!r}; allowed are bytes and schema")
         self._fail_on_data_loss = _bool_option(options, "failOnDataLoss", "true")
         self._keep_invalid = _bool_option(options, "keepInvalid", "false")
-        texts = {
+        security_options = {
             name: options[option] for option, name in _SECURITY_OPTIONS.items() if option in options
         }
-        security = Security(**security_arguments(texts)) if texts else None
+        security = Security(**security_arguments(security_options)) if security_options else None
         self._connect = partial(Client, options["bootstrap"], client_id="spark", security=security)
-        names = f"{options.get('topics', '')},{options.get('path', '')}"
+        topic_names = f"{options.get('topics', '')},{options.get('path', '')}"
         self._selection = ReadSelection(
-            tuple(names.replace(",", " ").split()),
+            tuple(topic_names.replace(",", " ").split()),
             options.get("pattern", ""),
             start=_parse_bound("start", options.get("start", "earliest")),
             end=_parse_bound("end", options.get("end", "latest")),
@@ -190,9 +193,9 @@ class _DataSourceOptions:
         self._records_per_trigger = _positive_int_option(options, "maxOffsetsPerTrigger")
 
     def _look_up_splits(self, client: Client, start: ReadBound) -> list[Split]:
-        wanted = self._selection
+        selection = self._selection
         return client.read(
-            wanted.topics, pattern=wanted.pattern, start=start, end=wanted.end
+            selection.topics, pattern=selection.pattern, start=start, end=selection.end
         ).splits()
 
     def infer_value_schema(self) -> pa.Schema:
@@ -201,9 +204,12 @@ class _DataSourceOptions:
             splits = self._look_up_splits(client, self._selection.start)
             if self._selection.start == "now":
                 logs = self._look_up_splits(client, "earliest")
-                splits = [replace(s, start=max(s.start, s.end - SAMPLE_OFFSETS)) for s in logs]
-            reading = client.read_splits(splits, below_start="earliest")
-            fields = reading.value_schema(keep_invalid=self._keep_invalid)
+                splits = [
+                    replace(split, start=max(split.start, split.end - SAMPLE_OFFSETS))
+                    for split in logs
+                ]
+            split_reading = client.read_splits(splits, below_start="earliest")
+            fields = split_reading.value_schema(keep_invalid=self._keep_invalid)
         if not fields.names:
             raise ValueError(
                 "values is schema, but the topics have no value with fields to take the columns"
@@ -243,9 +249,9 @@ class _SplitReader(_DataSourceOptions):
             return
         with self._connect() as client:
             below_start = "error" if self._fail_on_data_loss else "earliest"
-            reading = client.read_splits(partition.value, below_start=below_start)
+            split_reading = client.read_splits(partition.value, below_start=below_start)
             try:
-                for batch in reading.iter_arrow(
+                for batch in split_reading.iter_arrow(
                     self._value_format, keep_invalid=self._keep_invalid, threads=1
                 ):
                     yield batch.cast(self._schema)
@@ -293,13 +299,19 @@ class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailab
                 self._available = logs
         elif logs is None:
             logs = self._look_up_splits(self._client, "earliest")
-        if lost := "; ".join(micro_batches.describe_data_loss(position, logs)[:LOSSES_SHOWN_MAX]):
+        if loss_description := "; ".join(
+            micro_batches.describe_data_loss(position, logs)[:LOSSES_SHOWN_MAX]
+        ):
             if self._fail_on_data_loss:
-                raise local_error(Reason.OFFSET_OUT_OF_RANGE, f"{lost}; {_DATA_LOSS_HINT}")
-            warnings.warn(f"records are skipped: {lost}", RuntimeWarning, stacklevel=1)
-        most = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
+                raise local_error(
+                    Reason.OFFSET_OUT_OF_RANGE, f"{loss_description}; {_DATA_LOSS_HINT}"
+                )
+            warnings.warn(f"records are skipped: {loss_description}", RuntimeWarning, stacklevel=1)
+        offsets_max = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
         return {
-            "splits": list(map(asdict, micro_batches.plan_next_micro_batch(position, logs, most)))
+            "splits": list(
+                map(asdict, micro_batches.plan_next_micro_batch(position, logs, offsets_max))
+            )
         }
 
     def partitions(self, start: Offset, end: Offset) -> list[InputPartition]:

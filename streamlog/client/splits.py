@@ -50,18 +50,18 @@ def divide_split(split: Split, max_records: int) -> list[Split]:
 def check_same_topic(split: Split, topic_id: int, cluster_id: str) -> None:
     """Raise TopicUnknown unless the split belongs to the topic with these ids."""
     if split.cluster_id != cluster_id:
-        why = f"belong to cluster {split.cluster_id}, but this is cluster {cluster_id}"
+        problem = f"belong to cluster {split.cluster_id}, but this is cluster {cluster_id}"
     elif split.topic_id != topic_id:
-        why = "belong to a deleted topic that had the same name"
+        problem = "belong to a deleted topic that had the same name"
     else:
         return
-    raise local_error(Reason.UNKNOWN_TOPIC, f"the requested offsets of {split.topic} {why}")
+    raise local_error(Reason.UNKNOWN_TOPIC, f"the requested offsets of {split.topic} {problem}")
 
 
 def checked_splits(splits: object) -> list[Split]:
     """Validate the argument of `Client.read_splits`, and sort it. Raises TypeError."""
-    items = [splits] if isinstance(splits, Split) else checked_list("splits", splits)
-    for split in items:
+    split_list = [splits] if isinstance(splits, Split) else checked_list("splits", splits)
+    for split in split_list:
         if not isinstance(split, Split):
             raise TypeError(f"a split is {split!r}; give what client.read(…).splits() returns")
-    return sorted(items)
+    return sorted(split_list)

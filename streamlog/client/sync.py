@@ -137,7 +137,7 @@ def _with_parameters_of(
 
     The blocking method keeps its own return type.
     """
-    return lambda own: documented_as(method)(wraps(method)(own))
+    return lambda blocking_method: documented_as(method)(wraps(method)(blocking_method))
 
 
 class _Blocking:
@@ -169,10 +169,10 @@ class _Blocking:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
             self._close(None if error is None else aio_producer.CLOSE_AFTER_ERROR_MS)
-        except ClientError as lost:
+        except ClientError as close_error:
             if error is None:
                 raise
-            error.add_note(str(lost))
+            error.add_note(str(close_error))
 
     def close(self) -> None:
         """Close the object and its connections. Running queue handlers finish first.
@@ -183,8 +183,8 @@ class _Blocking:
             RecordsLost: Records failed in a producer that a client had created.
         """
         if aio_queue.is_called_by_handler(self._queues()):
-            for each in self._queues():
-                self._worker.call_soon_unless_ended(each.stop)
+            for queue in self._queues():
+                self._worker.call_soon_unless_ended(queue.stop)
             # Closing waits for the handlers, so this handler cannot wait for it.
             threading.Thread(target=Context().run, args=(self.close,), daemon=False).start()
         else:
@@ -465,8 +465,8 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
         count = 0
         iterator = iter(records)
         while chunk := list(islice(iterator, CHUNK_RECORDS)):
-            sending = self._aio._send_many(topic, chunk, count)  # noqa: SLF001
-            count = self._worker.run(sending)
+            send_coroutine = self._aio._send_many(topic, chunk, count)  # noqa: SLF001
+            count = self._worker.run(send_coroutine)
         return count
 
     @documented_as(aio_producer.Producer.flush)
@@ -641,8 +641,8 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
     @_with_parameters_of(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
         messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
-        for each in messages:
-            each.queue = self
+        for message in messages:
+            message.queue = self
         return messages
 
     def __iter__(self) -> Iterator[Message[bool]]:
@@ -756,14 +756,14 @@ class Reading(wrappers.ReadingWrappers):
         return self._iterate_blocking(self._aio.iter_arrow(*args, **kwargs))
 
     def _iterate_blocking(self, batches: AsyncGenerator[ResultT, None]) -> Iterator[ResultT]:
-        running = asyncio.Lock()  # after Ctrl-C, `end` waits until `following` is cancelled
+        iteration_lock = asyncio.Lock()  # after Ctrl-C, `end` waits until `following` is cancelled
 
         async def following() -> ResultT | None:
-            async with running:
+            async with iteration_lock:
                 return await anext(batches, None)
 
         async def end() -> None:
-            async with running:
+            async with iteration_lock:
                 await batches.aclose()
 
         try:
@@ -1024,17 +1024,17 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         self._worker.check()
         return Reading(self._aio.read_splits(*args, **kwargs), self)
 
-    def _create_child(self, kind: type[MadeT], options: dict[str, Any]) -> MadeT:
+    def _create_child(self, child_class: type[MadeT], options: dict[str, Any]) -> MadeT:
         self._worker.check()
-        made = kind(**{**self._aio.settings, **options})
-        made._client = self  # noqa: SLF001  # its own base class
-        self._children.add(made)
-        self._child_loop_handles.add(made._worker)  # noqa: SLF001
-        return made
+        child = child_class(**{**self._aio.settings, **options})
+        child._client = self  # noqa: SLF001  # its own base class
+        self._children.add(child)
+        self._child_loop_handles.add(child._worker)  # noqa: SLF001
+        return child
 
     def _queues(self) -> list[aio_queue.Queue]:
-        own = [each._aio for each in list(self._children) if isinstance(each, Queue)]  # noqa: SLF001
-        return own + self._aio._queues()  # noqa: SLF001 - this adds the servers
+        child_queues = [child._aio for child in list(self._children) if isinstance(child, Queue)]  # noqa: SLF001
+        return child_queues + self._aio._queues()  # noqa: SLF001 - this adds the servers
 
     def _close(self, timeout_ms: float | None) -> None:
         with self._close_lock:
@@ -1049,9 +1049,9 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
 
     def _close_children(self, timeout_ms: float | None) -> None:
         errors: list[ClientError] = []
-        for made in sorted(self._children, key=lambda each: isinstance(each, Producer)):
+        for child in sorted(self._children, key=lambda child: isinstance(child, Producer)):
             try:
-                made._close(timeout_ms)  # noqa: SLF001
+                child._close(timeout_ms)  # noqa: SLF001
             except ClientError as error:
                 errors.append(error)
         try:
@@ -1062,10 +1062,14 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             raise errors[0]
 
 
-async def _close_client(aio: aio_client.Client, made: Iterable[LoopCalls]) -> None:
+async def _close_client(aio: aio_client.Client, child_loop_handles: Iterable[LoopCalls]) -> None:
     """Close the objects that a client has created, and then the connections that they use."""
-    ending = [each.close_in_background() for each in list(made) if not each.is_closed]
-    await asyncio.gather(*map(asyncio.wrap_future, ending), return_exceptions=True)
+    close_futures = [
+        loop_handle.close_in_background()
+        for loop_handle in list(child_loop_handles)
+        if not loop_handle.is_closed
+    ]
+    await asyncio.gather(*map(asyncio.wrap_future, close_futures), return_exceptions=True)
     await aio.close()
 
 

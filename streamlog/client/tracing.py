@@ -53,8 +53,8 @@ class Tracing:
         """
         if provider is not True and not isinstance(provider, trace.TracerProvider):
             raise TypeError(f"tracing is {provider!r}; give True, False or a TracerProvider")
-        own = provider if isinstance(provider, trace.TracerProvider) else None
-        self._tracer = trace.get_tracer("streamlog.client", tracer_provider=own)
+        explicit_provider = provider if isinstance(provider, trace.TracerProvider) else None
+        self._tracer = trace.get_tracer("streamlog.client", tracer_provider=explicit_provider)
         self._common_attributes: dict[str, Any] = {"messaging.system": "streamlog"}
         if server := split_address(address):
             self._common_attributes["server.address"], self._common_attributes["server.port"] = (
@@ -76,12 +76,12 @@ class Tracing:
 
         The span does not become the current one, because the call may start background tasks.
         """
-        pairs = [] if headers is None else header_pairs(headers)
-        links = _span_links_to(_extract_context(pairs)) if pairs else []
+        header_list = [] if headers is None else header_pairs(headers)
+        links = _span_links_to(_extract_context(header_list)) if header_list else []
         kind = SpanKind.CLIENT if links else SpanKind.PRODUCER
         span = self._start_span(operation, "send", topic, {}, kind=kind, links=links)
         try:
-            yield TracedSend(span, pairs)
+            yield TracedSend(span, header_list)
         except BaseException as error:
             _mark_span_failed(span, error)
             raise
@@ -91,13 +91,13 @@ class Tracing:
     @contextmanager
     def create_span(self, topic: str, headers: Headers | None) -> Iterator[Headers]:
         """Enclose the buffering of one record in a span, and yield the headers to send."""
-        pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
-        if pairs and _span_links_to(_extract_context(pairs)):
-            yield pairs  # Its context has been created already.
+        header_list = _TracedHeaders(() if headers is None else header_pairs(headers))
+        if header_list and _span_links_to(_extract_context(header_list)):
+            yield header_list  # Its context has been created already.
             return
         span = self._start_span("create", "create", topic, {}, kind=SpanKind.PRODUCER)
         try:
-            yield TracedSend(span, pairs).headers
+            yield TracedSend(span, header_list).headers
         except NotReady:
             raise  # The caller will try again. A span that never ends is not exported.
         except BaseException as error:
@@ -124,13 +124,13 @@ class Tracing:
             attributes["messaging.consumer.group.name"] = group
         parent = origin = _extract_context(record.headers)
         links = _span_links_to(origin)
-        active = _span_links_to(context.get_current())
-        if nested and active:
+        active_span_links = _span_links_to(context.get_current())
+        if nested and active_span_links:
             # The block sees the baggage of both the caller and the record.
-            merged = _extract_context(record.headers, context.get_current())
-            parent = trace.set_span_in_context(trace.get_current_span(), merged)
+            merged_context = _extract_context(record.headers, context.get_current())
+            parent = trace.set_span_in_context(trace.get_current_span(), merged_context)
         else:
-            links += active
+            links += active_span_links
         span = self._start_span(
             "process",
             "process",
@@ -197,26 +197,33 @@ class TracedSend:
 
         Nothing is added if they already carry a trace context, or if there would be too many headers.
         """
-        pairs = _TracedHeaders(() if headers is None else header_pairs(headers))
-        own = _headers_to_text_dict(pairs) if pairs else {}
-        has_context = not self._span_header_names.isdisjoint(own)
-        if not has_context and len(pairs) + len(self._context_headers) <= HEADERS_WITH_CONTEXT_MAX:
-            pairs.extend(each for each in self._context_headers if each[0].lower() not in own)
-        return pairs
+        header_list = _TracedHeaders(() if headers is None else header_pairs(headers))
+        existing_headers = _headers_to_text_dict(header_list) if header_list else {}
+        has_context = not self._span_header_names.isdisjoint(existing_headers)
+        if (
+            not has_context
+            and len(header_list) + len(self._context_headers) <= HEADERS_WITH_CONTEXT_MAX
+        ):
+            header_list.extend(
+                header
+                for header in self._context_headers
+                if header[0].lower() not in existing_headers
+            )
+        return header_list
 
     def record(self, record: Sendable, *, lists: bool, common: Iterable[Any] = ()) -> Sendable:
         """Return a record to send with the `common` headers and this span's trace context added."""
         value, key, timestamp_ms, headers = unpack_record(record, lists=lists)
-        own = () if headers is None else header_pairs(headers)
-        return key, value, timestamp_ms, self._with_trace_context([*common, *own])
+        record_headers = () if headers is None else header_pairs(headers)
+        return key, value, timestamp_ms, self._with_trace_context([*common, *record_headers])
 
     def records(
         self, records: Iterable[Sendable] | AsyncIterator[Sendable], *, lists: bool
     ) -> Iterator[Sendable] | AsyncIterator[Sendable]:
         """Return a lazy iterator over the records, each with this span's trace context in its headers."""
         if isinstance(records, Iterable):
-            return (self.record(each, lists=lists) for each in records)
-        return (self.record(each, lists=lists) async for each in records)
+            return (self.record(record, lists=lists) for record in records)
+        return (self.record(record, lists=lists) async for record in records)
 
     def counted(self, count: int) -> None:
         """Set the span's attribute for the number of records that the call sent."""

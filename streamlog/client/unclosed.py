@@ -27,8 +27,8 @@ def report_at_exit(client: _Client, loop: AbstractEventLoop) -> None:
 
 
 def _report_if_alive(client: weakref.ref[_Client], loop: weakref.ref[AbstractEventLoop]) -> None:
-    unclosed = client()
+    unclosed_client = client()
     event_loop = loop()
     # A loop that still runs belongs to the blocking client, whose exit handler closes its objects.
-    if unclosed is not None and event_loop is not None and not event_loop.is_running():
-        unclosed.__del__()
+    if unclosed_client is not None and event_loop is not None and not event_loop.is_running():
+        unclosed_client.__del__()

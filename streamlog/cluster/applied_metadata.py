@@ -28,20 +28,24 @@ async def await_metadata(
     """
     request = pb.AwaitMetadataRequest(metadata_offset=offset).SerializeToString()
 
-    async def confirms(other: NodeId) -> bool:
-        if other == node_id:
+    async def confirms(asked_node_id: NodeId) -> bool:
+        if asked_node_id == node_id:
             return view.metadata_offset >= offset
-        if (address := view.address_of(other)) is None:
+        if (address := view.address_of(asked_node_id)) is None:
             return False
         try:
-            await channels.call(address, "AwaitMetadata", request, TIMEOUT_MS, other)
+            await channels.call(address, "AwaitMetadata", request, TIMEOUT_MS, asked_node_id)
         except (StreamlogError, CallFailed):
             return False
         return True
 
-    nodes = sorted((node_id, *view.other_nodes()))
-    answers = await asyncio.gather(*map(confirms, nodes))
-    return [each for each, confirmed in zip(nodes, answers, strict=True) if not confirmed]
+    node_ids = sorted((node_id, *view.other_nodes()))
+    confirmations = await asyncio.gather(*map(confirms, node_ids))
+    return [
+        asked_node_id
+        for asked_node_id, has_confirmed in zip(node_ids, confirmations, strict=True)
+        if not has_confirmed
+    ]
 
 
 async def serve_await_metadata(view: ClusterView, _: IncomingCall, data: bytes) -> bytes:

@@ -62,11 +62,11 @@ class PeerChannels:
             self._channels[address, node_id] = channel
         try:
             return await channel.unary(f"/{self._service}/{method}", request, timeout_ms)
-        except CallFailed as failed:
-            refusal = decode_remote_error(failed)
+        except CallFailed as call_error:
+            refusal = decode_remote_error(call_error)
             if refusal is None:
                 raise
-            raise refusal from failed
+            raise refusal from call_error
 
     async def close(self) -> None:
         """Close all channels, which ends their calls."""
@@ -76,9 +76,9 @@ class PeerChannels:
             await channel.close()
 
 
-def decode_remote_error(failed: CallFailed) -> StreamlogError | None:
+def decode_remote_error(call_error: CallFailed) -> StreamlogError | None:
     """Return the error that the other node raised, or None if the call failed in transit."""
-    details = status_details.decode(failed.details)
+    details = status_details.decode(call_error.details)
     if details is None or details.reason not in Reason.__members__:
         return None
     return StreamlogError(

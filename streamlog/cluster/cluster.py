@@ -252,22 +252,22 @@ class Cluster:
             await self._local_state.save(creations_forgotten=True)
             self._damage_reports.journal_has_gaps = False
         # After a crash, a directory may have joined without ever having registered.
-        member = self._local_state.state.metadata_group_created
+        is_member = self._local_state.state.metadata_group_created
         bootstrap_record = await self._discovery.find_cluster()
         cluster_id = bootstrap_record.cluster_id
         self.view.set_cluster_id(cluster_id)
-        joins = self._local_state.state.bootstrap_record is None
-        registered = await self._join_cluster(bootstrap_record) if joins else None
+        should_join = self._local_state.state.bootstrap_record is None
+        registration = await self._join_cluster(bootstrap_record) if should_join else None
         if self._on_joined is not None:
             self._on_joined(cluster_id)
         group = await self._metadata_replica.open(bootstrap_record)
         await self._start_metadata_and_tasks(bootstrap_record, group)
         self._start_task(self._discovery.watch_membership_claims(self._registrar.caught_up))
-        if registered is None and not member:
-            registered = await self._registrar.register(cluster_id)
-        self._start_task(self._registrar.keep_registered(cluster_id, registered))
-        if registered is not None:
-            await self.operations.wait_until_applied(registered.metadata_offset)
+        if registration is None and not is_member:
+            registration = await self._registrar.register(cluster_id)
+        self._start_task(self._registrar.keep_registered(cluster_id, registration))
+        if registration is not None:
+            await self.operations.wait_until_applied(registration.metadata_offset)
 
     async def stop(self) -> None:
         """Stop the background work. The Raft groups and the store are stopped by their owners."""
@@ -282,13 +282,13 @@ class Cluster:
 
     async def _join_cluster(self, bootstrap_record: BootstrapRecord) -> CommandResult:
         """Register this new node with an existing cluster, then save the cluster's bootstrap record."""
-        executed = await self._registrar.register(bootstrap_record.cluster_id)
-        assert executed.node is not None
+        registration = await self._registrar.register(bootstrap_record.cluster_id)
+        assert registration.node is not None
         await self._local_state.save(
             bootstrap_record=bootstrap_record,
-            metadata_replica_id=executed.node.metadata_replica_id,
+            metadata_replica_id=registration.node.metadata_replica_id,
         )
-        return executed
+        return registration
 
     async def _start_metadata_and_tasks(
         self, bootstrap_record: BootstrapRecord, group: ReplicatedGroup
@@ -306,15 +306,15 @@ class Cluster:
             on_failure=self._fail_node,
             worker=self._worker,
         )
-        moves = PartitionMover(self.view, self._group_host, self._forwarder)
-        drain = ClusterBalancer(settings, self.view, self._group_host, self._executor)
+        partition_mover = PartitionMover(self.view, self._group_host, self._forwarder)
+        balancer = ClusterBalancer(settings, self.view, self._group_host, self._executor)
         runtime.subscribe(self.view)  # first, so that later subscribers find each change in it
         runtime.subscribe(self._replicas)
         self.runtime = runtime
         await runtime.start()
-        known = self.view.metadata_offset
+        applied_offset = self.view.metadata_offset
         self.view.use_addresses_from_log(
-            await read_addresses_from_log(group.log, self._codec, known)
+            await read_addresses_from_log(group.log, self._codec, applied_offset)
         )
         self._executor.attach_runtime(runtime)
         leadership = self.leadership
@@ -328,8 +328,8 @@ class Cluster:
                 leadership.hand_over_if_out_of_service, lambda: OUT_OF_SERVICE_CHECK_MS
             ),
             change_metadata_members(self.view, group, self._group_host),
-            moves.run(),
-            run_periodically(drain.run_round, lambda: DRAIN_ROUND_MS),
+            partition_mover.run(),
+            run_periodically(balancer.run_round, lambda: DRAIN_ROUND_MS),
             run_periodically(
                 partial(self._replicas.request_replacements, self._forwarder),
                 lambda: RENEW_INTERVAL_MS,

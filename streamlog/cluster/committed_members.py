@@ -40,13 +40,13 @@ class CommittedMembersFetcher:
 
     async def fetch(self, group_ids: Sequence[GroupId]) -> MembersByGroup:
         """Return the committed members of each Raft group whose leader is known and responds."""
-        by_leader: dict[NodeId, list[GroupId]] = {}
+        groups_by_leader: dict[NodeId, list[GroupId]] = {}
         for group_id in group_ids:
-            known = self._group_host.leader_of(group_id)
-            if known is not None:
-                by_leader.setdefault(known.node_id, []).append(group_id)
+            leader = self._group_host.leader_of(group_id)
+            if leader is not None:
+                groups_by_leader.setdefault(leader.node_id, []).append(group_id)
         members: dict[GroupId, tuple[ReplicaId, ...]] = {}
-        for node_id, led_group_ids in by_leader.items():
+        for node_id, led_group_ids in groups_by_leader.items():
             address = self._view.address_of(node_id)
             if address is not None:
                 members.update(
@@ -61,26 +61,32 @@ class CommittedMembersFetcher:
     ) -> MembersByGroup:
         request = pb.ListMembersRequest(group_ids=group_ids).SerializeToString()
         try:
-            answer = await self._channels.call(address, "ListMembers", request, TIMEOUT_MS, node_id)
-            groups = pb.ListMembersResponse.FromString(answer).groups
+            response_bytes = await self._channels.call(
+                address, "ListMembers", request, TIMEOUT_MS, node_id
+            )
+            groups = pb.ListMembersResponse.FromString(response_bytes).groups
         except (StreamlogError, CallFailed, DecodeError) as error:
             _log.info("members_not_told", extra={"address": address, "reason": str(error)})
             return {}
         return {
-            GroupId(group.group_id): tuple(ReplicaId(each) for each in group.replica_ids)
+            GroupId(group.group_id): tuple(
+                ReplicaId(replica_id) for replica_id in group.replica_ids
+            )
             for group in groups
         }
 
 
-async def serve_list_members(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
+async def serve_list_members(host: GroupHost, _: IncomingCall, request_bytes: bytes) -> bytes:
     """Handle another node's ListMembers call. Raises CallFailed.
 
     The response has the committed members of each requested Raft group that this node leads.
     """
     response = pb.ListMembersResponse()
-    for group_id in decode_request(pb.ListMembersRequest, data).group_ids[:GROUPS_PER_CALL_MAX]:
+    for group_id in decode_request(pb.ListMembersRequest, request_bytes).group_ids[
+        :GROUPS_PER_CALL_MAX
+    ]:
         group = host.groups.get(GroupId(group_id))
         if group is not None and group.is_established_leader and group.membership_committed:
-            members = [each.replica_id for each in group.membership.replicas()]
-            response.groups.add(group_id=group_id, replica_ids=members)
+            replica_ids = [replica.replica_id for replica in group.membership.replicas()]
+            response.groups.add(group_id=group_id, replica_ids=replica_ids)
     return response.SerializeToString()

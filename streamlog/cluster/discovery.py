@@ -120,15 +120,19 @@ class ClusterDiscovery:
         or 0.
         """
         config = self._config
-        own = (config.node_id, config.advertised)
-        addresses = [controller[1] for controller in config.controllers if controller != own]
+        own_id_and_address = (config.node_id, config.advertised)
+        addresses = [
+            controller[1] for controller in config.controllers if controller != own_id_and_address
+        ]
         patience_ms = max(
             DUPLICATE_WAIT_MS_MIN, DUPLICATE_WAIT_ELECTIONS * config.election_timeout_ms
         )
         for _ in range(math.ceil(patience_ms / POLL_PAUSE_MS)):
-            every = await self._describe_nodes(addresses)
+            all_answers = await self._describe_nodes(addresses)
             answers = [
-                answer for answer in every if rules.may_describe_this_node(self._identity, answer)
+                answer
+                for answer in all_answers
+                if rules.may_describe_this_node(self._identity, answer)
             ]
             refusal = rules.duplicate_identity_error(self._identity, self._boot_id, answers)
             if refusal is None:
@@ -143,15 +147,17 @@ class ClusterDiscovery:
         If this node is an initial member, the record is on its disk on return. Any other new node must
         still register. Raises StreamlogError with CLUSTER_MISMATCH, NODE_ID_TAKEN or INVALID_CONFIG.
         """
-        known = self._local_state.state.bootstrap_record
-        if known is not None:
-            remembered = controllers_in_local_log(self._group_host)
-            self._warn_of_stale_controllers(remembered)
+        saved_record = self._local_state.state.bootstrap_record
+        if saved_record is not None:
+            remembered_controllers = controllers_in_local_log(self._group_host)
+            self._warn_of_stale_controllers(remembered_controllers)
             answers = await self._describe_controllers()
-            rules.check_controllers_in_own_cluster(self._config, known, remembered, answers)
-            return known
+            rules.check_controllers_in_own_cluster(
+                self._config, saved_record, remembered_controllers, answers
+            )
+            return saved_record
         rules.check_blank_node_config(self._config)
-        rounds = 0
+        round_count = 0
         while True:
             answers = await self._describe_controllers()
             record = rules.agreed_bootstrap_record(answers)
@@ -160,16 +166,16 @@ class ClusterDiscovery:
             if record is None and rules.may_bootstrap(self._config, answers):
                 record = await self._bootstrap(answers)
             if record is not None:
-                own = rules.find_own_bootstrap_replica(record, self._identity)
-                if own is not None:
+                own_replica = rules.find_own_bootstrap_replica(record, self._identity)
+                if own_replica is not None:
                     await self._local_state.save(
-                        bootstrap_record=record, metadata_replica_id=own.replica_id
+                        bootstrap_record=record, metadata_replica_id=own_replica.replica_id
                     )
                 self.is_waiting_for_cluster = False
                 return record
             self.is_waiting_for_cluster = True
-            rounds += 1
-            if rounds % LOG_EVERY_ROUNDS == 0:
+            round_count += 1
+            if round_count % LOG_EVERY_ROUNDS == 0:
                 self._log_wait_reason(answers)
             await asyncio.sleep(POLL_PAUSE_MS / 1_000)
 
@@ -223,8 +229,8 @@ class ClusterDiscovery:
         Raises NODE_ID_TAKEN or CLUSTER_MISMATCH if so. A removed node is not notified, so it must ask.
         Only a node without partitions can be removed.
         """
-        alone = caught_up.is_set() and len(self._view.nodes()) <= 1
-        if alone:
+        is_only_node = caught_up.is_set() and len(self._view.nodes()) <= 1
+        if is_only_node:
             answers = await self._describe_controllers()
         elif all(group_id == METADATA_GROUP for group_id in self._group_host.groups):
             addresses = (
@@ -237,7 +243,7 @@ class ClusterDiscovery:
             return
         for answer in answers:
             rules.check_may_keep_running(
-                self._identity.node_id, self._view.cluster_id, answer, alone=alone
+                self._identity.node_id, self._view.cluster_id, answer, alone=is_only_node
             )
 
     async def _describe_controllers(self) -> Sequence[DescribeNodeAnswer]:
@@ -245,20 +251,20 @@ class ClusterDiscovery:
 
         A response with another node id than the configured one is logged and left out.
         """
-        expected = {
+        node_ids_by_address = {
             address: node_id
             for node_id, address in self._config.controllers
             if node_id != self._config.node_id
         }
         answers = []
-        for answer in await self._describe_nodes(expected):
-            if answer.node_id == expected[answer.address]:
+        for answer in await self._describe_nodes(node_ids_by_address):
+            if answer.node_id == node_ids_by_address[answer.address]:
                 answers.append(answer)
             else:
                 _log.warning(
                     "controller_is_another",
                     extra={
-                        "expected": expected[answer.address],
+                        "expected": node_ids_by_address[answer.address],
                         "address": answer.address,
                         "answered": answer.node_id,
                     },
@@ -300,12 +306,12 @@ class ClusterDiscovery:
             caller_id = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
         except DecodeError:
             caller_id = NodeId(0)
-        high, low = split_128_bits(self._identity.directory_id)
+        directory_id_high, directory_id_low = split_128_bits(self._identity.directory_id)
         state = self._view.state
         response = pb.DescribeNodeResponse(
             node_id=self._identity.node_id,
-            directory_id_high=high,
-            directory_id_low=low,
+            directory_id_high=directory_id_high,
+            directory_id_low=directory_id_low,
             controllers=format_controllers(self._config),
             boot_id=self._boot_id,
             heard_boot_id=self._group_host.boot_id_of(caller_id),
@@ -318,18 +324,22 @@ class ClusterDiscovery:
             response.bootstrap_record.CopyFrom(bootstrap_record_to_proto(record))
         return response.SerializeToString()
 
-    def _warn_of_stale_controllers(self, remembered: Sequence[NodeId]) -> None:
+    def _warn_of_stale_controllers(self, remembered_controllers: Sequence[NodeId]) -> None:
         """Warn if `new.cluster` is set and the configured controllers differ from the actual ones.
 
         With those settings, this node would form a separate cluster after losing its disk.
         """
-        listed = [node_id for node_id, _ in self._config.controllers]
-        if self._config.bootstrap and remembered and listed != list(remembered):
+        configured_controllers = [node_id for node_id, _ in self._config.controllers]
+        if (
+            self._config.bootstrap
+            and remembered_controllers
+            and configured_controllers != list(remembered_controllers)
+        ):
             _log.warning(
                 "controllers_outdated",
                 extra={
-                    "listed": listed,
-                    "in_force": list(remembered),
+                    "listed": configured_controllers,
+                    "in_force": list(remembered_controllers),
                     "note": "list the controllers in force in controllers, and turn new.cluster off:"
                     " if its disk is lost this node would form a cluster of its own",
                 },
@@ -337,19 +347,27 @@ class ClusterDiscovery:
 
     def _log_wait_reason(self, answers: Sequence[DescribeNodeAnswer]) -> None:
         """Log why this new node has found no cluster yet, such as controllers that do not respond."""
-        ours = format_controllers(self._config)
+        configured_controllers = format_controllers(self._config)
         for answer in rules.answers_with_other_controllers(self._config, answers):
             _log.warning(
                 "controllers_differ",
-                extra={"peer": answer.node_id, "theirs": answer.controllers, "ours": ours},
+                extra={
+                    "peer": answer.node_id,
+                    "theirs": answer.controllers,
+                    "ours": configured_controllers,
+                },
             )
-        blank = sorted(answer.node_id for answer in answers)
-        here = {*blank, self._config.node_id}
+        blank_node_ids = sorted(answer.node_id for answer in answers)
+        responding_node_ids = {*blank_node_ids, self._config.node_id}
         _log.info(
             "cluster_awaited",
             extra={
-                "silent": [each for each, _ in self._config.controllers if each not in here],
-                "blank": blank,
+                "silent": [
+                    node_id
+                    for node_id, _ in self._config.controllers
+                    if node_id not in responding_node_ids
+                ],
+                "blank": blank_node_ids,
                 "note": f"if it is to be formed, node {self._config.controllers[0][0]} must have"
                 " new.cluster set, and all must list the same controllers",
             },

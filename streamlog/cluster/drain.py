@@ -78,17 +78,17 @@ class ClusterBalancer:
 
     def _plan_reassignment(self, state: MetadataState) -> ReassignPartitions | None:
         """Return a command with the next partition moves, or None. Draining comes before balancing."""
-        draining = [
+        draining_node_ids = [
             node_id
             for node_id in sorted(state.nodes)
             if state.nodes[node_id].condition is NodeCondition.DRAINING
         ]
-        dead = state.dead_nodes(self._group_host.live_nodes())
-        if draining:
-            moves = self._plan_drain_moves(state, draining, dead)
+        dead_node_ids = state.dead_nodes(self._group_host.live_nodes())
+        if draining_node_ids:
+            moves = self._plan_drain_moves(state, draining_node_ids, dead_node_ids)
             if moves:
                 return ReassignPartitions(moves_to_assignments(state, moves))
-        if self._round_count % BALANCE_EVERY_ROUNDS or state.moving or dead:
+        if self._round_count % BALANCE_EVERY_ROUNDS or state.moving or dead_node_ids:
             return None
         if self._settings.current.balance_replicas:
             moves = MovePlanner(state).plan_balance(BALANCE_MOVES_MAX)
@@ -111,24 +111,26 @@ class ClusterBalancer:
 
     @staticmethod
     def _plan_drain_moves(
-        state: MetadataState, draining: Sequence[NodeId], dead: Sequence[NodeId]
+        state: MetadataState, draining_node_ids: Sequence[NodeId], dead_node_ids: Sequence[NodeId]
     ) -> list[PlannedMove]:
         """Plan moves off the draining nodes, for the partitions that have a live majority."""
-        relocation = MovePlanner(state, dead)
+        planner = MovePlanner(state, dead_node_ids)
         moves: dict[int, PlannedMove] = {}
-        for node_id in draining:
+        for node_id in draining_node_ids:
             for partition in state.partitions_on_nodes(node_id):
                 if len(state.moving) + len(moves) >= MOVING_PARTITIONS_MAX:
                     return list(moves.values())
-                live = sum(each not in dead for each in partition.node_ids)
+                live_replica_count = sum(
+                    replica_node_id not in dead_node_ids for replica_node_id in partition.node_ids
+                )
                 if (
                     partition.moving
                     or partition.group_id in moves
                     or partition.replica_on(node_id) is None
-                    or not is_majority(live, len(partition.replicas))
+                    or not is_majority(live_replica_count, len(partition.replicas))
                 ):
                     continue
-                move = relocation.plan_replacement(partition, node_id)
+                move = planner.plan_replacement(partition, node_id)
                 if move is not None:
                     moves[partition.group_id] = move
         return list(moves.values())

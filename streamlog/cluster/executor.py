@@ -126,8 +126,11 @@ class CommandExecutor:
             refuse_tiering_without_object_store(command.overrides, self._identity.node_id)
         match command:
             case RegisterNode():
-                known = self._view.node(command.node_id)
-                if known is not None and known.directory_id == command.directory_id:
+                registered_node = self._view.node(command.node_id)
+                if (
+                    registered_node is not None
+                    and registered_node.directory_id == command.directory_id
+                ):
                     live_boot_id = self._group_host.boot_id_of(command.node_id)
                     check_no_other_process(command.node_id, command.boot_id, live_boot_id)
             case CreateTopic() | AddPartitions():
@@ -182,11 +185,15 @@ class CommandExecutor:
         )
 
     def _not_leader_error(self) -> StreamlogError:
-        known = self._group_host.leader_of(METADATA_GROUP)
-        leader = None if known is None or known.node_id == self._identity.node_id else known.node_id
-        address = None if leader is None else self._view.address_of(leader)
+        known_leader = self._group_host.leader_of(METADATA_GROUP)
+        leader_id = (
+            None
+            if known_leader is None or known_leader.node_id == self._identity.node_id
+            else known_leader.node_id
+        )
+        address = None if leader_id is None else self._view.address_of(leader_id)
         return not_leader_error(
-            leader, address, f"node {self._identity.node_id} is not the metadata leader"
+            leader_id, address, f"node {self._identity.node_id} is not the metadata leader"
         )
 
     async def serve_execute(self, _: IncomingCall, data: bytes) -> bytes:

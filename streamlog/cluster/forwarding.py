@@ -75,30 +75,34 @@ class CommandForwarder:
         Raises StreamlogError: the reason why the leader refused the command, METADATA_UNAVAILABLE
         (certainly not executed), or METADATA_OUTCOME_UNKNOWN.
         """
-        deadline = self._clock.monotonic_ms() + timeout_ms
+        deadline_ms = self._clock.monotonic_ms() + timeout_ms
         backoff_ms = BACKOFF_MIN_MS
-        unknown = False
-        last = "no controller is known"
-        while (left_ms := deadline - self._clock.monotonic_ms()) > 0:
+        is_outcome_unknown = False
+        last_error_message = "no controller is known"
+        while (left_ms := deadline_ms - self._clock.monotonic_ms()) > 0:
             try:
                 return await self._execute_once(command, min(left_ms, ATTEMPT_TIMEOUT_MS))
             except StreamlogError as error:
-                last = error.message
+                last_error_message = error.message
                 if error.reason in _OUTCOME_UNKNOWN_REASONS:
-                    unknown = True
+                    is_outcome_unknown = True
                 elif error.reason not in _RETRIABLE_REASONS and not self._is_from_other_cluster(
                     error
                 ):
                     raise
-            except CallFailed as failed:
-                last = str(failed)
-                unknown = True
+            except CallFailed as call_error:
+                last_error_message = str(call_error)
+                is_outcome_unknown = True
             # Jitter the backoff, so that nodes that lost the same leader do not retry together.
             pause_ms = backoff_ms * (0.5 + self._random.random() / 2)
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
             await asyncio.sleep(min(pause_ms, max(left_ms, 0)) / 1_000)
-        reason = Reason.METADATA_OUTCOME_UNKNOWN if unknown else Reason.METADATA_UNAVAILABLE
-        raise StreamlogError(reason, f"{reason.info.documentation} Last error: {last}")
+        reason = (
+            Reason.METADATA_OUTCOME_UNKNOWN if is_outcome_unknown else Reason.METADATA_UNAVAILABLE
+        )
+        raise StreamlogError(
+            reason, f"{reason.info.documentation} Last error: {last_error_message}"
+        )
 
     async def _execute_once(self, command: Command, timeout_ms: float) -> CommandResult:
         if self._executor.is_leader:
@@ -106,15 +110,17 @@ class CommandForwarder:
         address = self._guess_leader_address()
         if address is None:
             raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, "no metadata leader is known")
-        high, low = split_128_bits(self._view.cluster_id)
+        cluster_id_high, cluster_id_low = split_128_bits(self._view.cluster_id)
         request = pb.ExecuteRequest(
-            command=command_to_proto(command), cluster_id_high=high, cluster_id_low=low
+            command=command_to_proto(command),
+            cluster_id_high=cluster_id_high,
+            cluster_id_low=cluster_id_low,
         )
         try:
-            data = await self._channels.call(
+            response_bytes = await self._channels.call(
                 address, "Execute", request.SerializeToString(), timeout_ms
             )
-            return decode_command_result(data)
+            return decode_command_result(response_bytes)
         except StreamlogError as error:
             if error.reason is Reason.NOT_LEADER:
                 self._leader_hint = error.metadata.get("leader_address") or None
@@ -145,9 +151,9 @@ class CommandForwarder:
             hint = self._leader_hint
             self._leader_hint = None
             return hint
-        known = self._group_host.leader_of(METADATA_GROUP)
-        if known is not None and self._address_rotation_index % 2 == 0:
-            address = self._view.address_of(known.node_id)
+        known_leader = self._group_host.leader_of(METADATA_GROUP)
+        if known_leader is not None and self._address_rotation_index % 2 == 0:
+            address = self._view.address_of(known_leader.node_id)
             if address is not None:
                 self._address_rotation_index += 1
                 return address

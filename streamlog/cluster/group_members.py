@@ -49,17 +49,17 @@ def desired_metadata_members(state: MetadataState) -> Membership:
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
     }
-    registered = {
+    replicas_by_node = {
         node.node_id: Replica(node.metadata_replica_id, node.node_id, node.directory_id)
         for node in state.nodes.values()
     }
     # An initial member votes from the beginning, registered or not.
     voters = [
-        registered[node_id] if node_id in registered else initial_members[node_id]
+        replicas_by_node[node_id] if node_id in replicas_by_node else initial_members[node_id]
         for node_id in state.controllers
     ]
     learners = [
-        replica for node_id, replica in registered.items() if node_id not in state.controllers
+        replica for node_id, replica in replicas_by_node.items() if node_id not in state.controllers
     ]
     return Membership(
         tuple(sorted(voters)), (), tuple(sorted(learners)), version=state.members_version
@@ -73,16 +73,16 @@ async def change_metadata_members(
 
     This runs until it is cancelled.
     """
-    ends = RecentLogEnds()
+    recent_log_ends = RecentLogEnds()
     while True:
         target = None if view.state is None else desired_metadata_members(view.state)
-        reached = group.membership == target and group.membership_committed
-        if target is None or reached or not group.is_established_leader:
-            ends = RecentLogEnds()
+        is_target_reached = group.membership == target and group.membership_committed
+        if target is None or is_target_reached or not group.is_established_leader:
+            recent_log_ends = RecentLogEnds()
             await view.wait_for_change()  # also when a new leader has committed its first entry
             continue
         try:
-            await take_membership_step(group, target, host.live_nodes(), ends)
+            await take_membership_step(group, target, host.live_nodes(), recent_log_ends)
         except ReplicationError as error:
             _log.info("metadata_members_postponed", extra={"reason": str(error)})
         await asyncio.sleep(ROUND_MS / 1_000)
@@ -110,8 +110,8 @@ class PartitionMover:
 
     async def _run_round(self, state: MetadataState) -> None:
         """Take one membership step for each reassigned partition led here, and report finished moves."""
-        live = self._group_host.live_nodes()
-        led = [
+        live_node_ids = self._group_host.live_nodes()
+        led_partitions = [
             (partition, group)
             for group_id in sorted(state.moving)
             if (group := self._group_host.groups.get(group_id)) is not None
@@ -120,25 +120,29 @@ class PartitionMover:
         ]
         self._recent_log_ends = {
             partition.group_id: self._recent_log_ends.get(partition.group_id) or RecentLogEnds()
-            for partition, _ in led
+            for partition, _ in led_partitions
         }
-        copying = 0
+        copy_count = 0
         steps = []
-        for partition, group in led:
+        for partition, group in led_partitions:
             may_begin = False
-            if _needs_log_copy(partition, group) and _are_replicas_alive(partition, live):
-                copying += 1
-                may_begin = copying <= CONCURRENT_COPIES_MAX
-            steps.append(partial(self._advance_move, partition, group, live, may_begin=may_begin))
-        settled = [group for group in await gather_bounded(steps, CONCURRENT_STEPS_MAX) if group]
-        if settled:
-            await self._report_completed_moves(settled)
+            if _needs_log_copy(partition, group) and _are_replicas_alive(partition, live_node_ids):
+                copy_count += 1
+                may_begin = copy_count <= CONCURRENT_COPIES_MAX
+            steps.append(
+                partial(self._advance_move, partition, group, live_node_ids, may_begin=may_begin)
+            )
+        settled_groups = [
+            group for group in await gather_bounded(steps, CONCURRENT_STEPS_MAX) if group
+        ]
+        if settled_groups:
+            await self._report_completed_moves(settled_groups)
 
     async def _advance_move(
         self,
         partition: Partition,
         group: ReplicatedGroup,
-        live: frozenset[NodeId],
+        live_node_ids: frozenset[NodeId],
         *,
         may_begin: bool,
     ) -> SettledGroup | None:
@@ -148,8 +152,10 @@ class PartitionMover:
         """
         target = partition.membership()
         try:
-            ends = self._recent_log_ends[partition.group_id]
-            if not await take_membership_step(group, target, live, ends, may_begin=may_begin):
+            recent_log_ends = self._recent_log_ends[partition.group_id]
+            if not await take_membership_step(
+                group, target, live_node_ids, recent_log_ends, may_begin=may_begin
+            ):
                 return None
         except ReplicationError as error:
             _log.info("move_postponed", extra={"group": partition.group_id, "reason": str(error)})
@@ -168,8 +174,8 @@ class PartitionMover:
 
 def _needs_log_copy(partition: Partition, group: ReplicatedGroup) -> bool:
     """Return whether an assigned replica of the partition is not a voter yet, so must copy the log."""
-    return any(not group.membership.is_voter(each.replica_id) for each in partition.replicas)
+    return any(not group.membership.is_voter(replica.replica_id) for replica in partition.replicas)
 
 
-def _are_replicas_alive(partition: Partition, live: frozenset[NodeId]) -> bool:
-    return all(replica.node_id in live for replica in partition.replicas)
+def _are_replicas_alive(partition: Partition, live_node_ids: frozenset[NodeId]) -> bool:
+    return all(replica.node_id in live_node_ids for replica in partition.replicas)

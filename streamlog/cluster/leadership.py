@@ -54,20 +54,27 @@ class LeadershipHandover:
         A preferred leader must be alive and caught up in two consecutive calls, so a flapping node gets
         nothing.
         """
-        ready = {
+        ready_transfers = {
             group_id: (group, target)
             for group_id, group in self._locally_led_groups().items()
             if (target := self._preferred_leader_if_ready(group)) is not None
         }
-        due = [ready[group_id] for group_id in ready if group_id in self._groups_ready_last_round]
-        self._groups_ready_last_round = dict.fromkeys(ready)
-        moved = await gather_bounded(
-            [partial(transfer_leadership, group, [target]) for group, target in due],
+        due_transfers = [
+            ready_transfers[group_id]
+            for group_id in ready_transfers
+            if group_id in self._groups_ready_last_round
+        ]
+        self._groups_ready_last_round = dict.fromkeys(ready_transfers)
+        transfer_results = await gather_bounded(
+            [partial(transfer_leadership, group, [target]) for group, target in due_transfers],
             ROUTINE_TRANSFERS_MAX,
         )
-        if due:
-            _log.info("leaders_returned", extra={"moved": sum(moved), "due": len(due)})
-        return sum(moved)
+        if due_transfers:
+            _log.info(
+                "leaders_returned",
+                extra={"moved": sum(transfer_results), "due": len(due_transfers)},
+            )
+        return sum(transfer_results)
 
     async def elect_preferred_leader(self, group: ReplicatedGroup) -> bool:
         """Hand a partition that this node leads to its preferred leader now, if that node is ready.
@@ -81,12 +88,12 @@ class LeadershipHandover:
         """Try once to hand over every leadership, if this node is in maintenance or drained."""
         if self._is_in_service(self._node_id):
             return
-        moved = await gather_bounded(
+        transfer_results = await gather_bounded(
             [partial(self.hand_over, group_id) for group_id in sorted(self._locally_led_groups())],
             ROUTINE_TRANSFERS_MAX,
         )
-        if any(moved):
-            _log.info("leaders_left_resting_node", extra={"moved": sum(moved)})
+        if any(transfer_results):
+            _log.info("leaders_left_resting_node", extra={"moved": sum(transfer_results)})
 
     def _is_in_service(self, node_id: NodeId) -> bool:
         node = self._view.node(node_id)
@@ -97,23 +104,25 @@ class LeadershipHandover:
 
         The metadata's group goes last, because clients ask for the new leaders while the others move.
         """
-        groups = sorted(
+        group_ids = sorted(
             self._locally_led_groups(), key=lambda group_id: (group_id == METADATA_GROUP, group_id)
         )
-        if not groups or not timeout_ms:
-            return len(groups)
+        if not group_ids or not timeout_ms:
+            return len(group_ids)
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 await gather_bounded(
-                    [partial(self.hand_over, group_id) for group_id in groups],
+                    [partial(self.hand_over, group_id) for group_id in group_ids],
                     SHUTDOWN_TRANSFERS_MAX,
                 )
         except TimeoutError:
             pass  # The remaining groups elect new leaders after the stop.
-        led = self._locally_led_groups()  # It may have won other groups meanwhile.
-        moved = sum(group_id not in led for group_id in groups)
-        _log.info("leadership_handed_over", extra={"moved": moved, "left": len(led)})
-        return len(led)
+        still_led_groups = self._locally_led_groups()  # It may have won other groups meanwhile.
+        moved_count = sum(group_id not in still_led_groups for group_id in group_ids)
+        _log.info(
+            "leadership_handed_over", extra={"moved": moved_count, "left": len(still_led_groups)}
+        )
+        return len(still_led_groups)
 
     async def hand_over(self, group_id: GroupId) -> bool:
         """Transfer a Raft group's leadership from this node to another. Return whether that succeeded."""
@@ -135,33 +144,36 @@ class LeadershipHandover:
         Otherwise return None. The node must be alive, in service and nearly caught up.
         """
         creation = group.creation
-        placed = self._view.partition(creation.topic_id, creation.partition)
-        if placed is None or placed.group_id != creation.group_id:
+        partition = self._view.partition(creation.topic_id, creation.partition)
+        if partition is None or partition.group_id != creation.group_id:
             return None
-        preferred = placed.preferred_leader
-        is_ready = preferred != self._node_id and preferred in self._eligible_successors(group)
-        return preferred if is_ready else None
+        preferred_leader = partition.preferred_leader
+        is_ready = (
+            preferred_leader != self._node_id
+            and preferred_leader in self._eligible_successors(group)
+        )
+        return preferred_leader if is_ready else None
 
     def _eligible_successors(self, group: ReplicatedGroup) -> list[NodeId]:
         """Return the other nodes that could take over as the group's leader, most caught up first.
 
         The order of equally good nodes depends on the group id, which spreads the leaderships.
         """
-        live = self._group_host.live_nodes()
+        live_node_ids = self._group_host.live_nodes()
         progress = group.replica_progress()
-        end = group.log.end.end
+        log_end = group.log.end.end
 
         def match(replica: Replica) -> Position:
             return progress.get(replica.replica_id, Position(0))
 
-        ready = [
+        ready_replicas = [
             replica
             for replica in sorted(group.membership.voters, key=lambda voter: voter.node_id)
             if replica.node_id != self._node_id
-            and replica.node_id in live
+            and replica.node_id in live_node_ids
             and self._is_in_service(replica.node_id)
-            and group.creation.offsets_between(match(replica), end) <= LAG_OFFSETS_MAX
+            and group.creation.offsets_between(match(replica), log_end) <= LAG_OFFSETS_MAX
         ]
-        turn = group.creation.group_id % max(1, len(ready))
-        spread = [*ready[turn:], *ready[:turn]]
-        return [replica.node_id for replica in sorted(spread, key=match, reverse=True)]
+        rotation_index = group.creation.group_id % max(1, len(ready_replicas))
+        rotated_replicas = [*ready_replicas[rotation_index:], *ready_replicas[:rotation_index]]
+        return [replica.node_id for replica in sorted(rotated_replicas, key=match, reverse=True)]

@@ -121,31 +121,34 @@ class LocalReplicas:
         return tuple(
             partition
             for group_id, partition in self._lost_partitions.items()
-            if (hosted := self._group_host.groups.get(group_id)) is None
-            or hosted.log.lost
+            if (hosted_group := self._group_host.groups.get(group_id)) is None
+            or hosted_group.log.lost
             or group_id in self._replicas_lost_from_journal
         )
 
     @property
     def replicas_to_replace(self) -> Sequence[tuple[Partition, ReplicaId]]:
         """The lost local replicas that have no replacement assigned yet, as (partition, replica id)."""
-        found: list[tuple[Partition, ReplicaId]] = []
+        lost_replicas: list[tuple[Partition, ReplicaId]] = []
         for partition in self.lost_partitions:
-            wanted = self._desired_local_replica(partition)
-            hosted = self._group_host.groups.get(partition.group_id)
-            if wanted is None:
+            desired_replica = self._desired_local_replica(partition)
+            hosted_group = self._group_host.groups.get(partition.group_id)
+            if desired_replica is None:
                 continue
-            gone = self._replicas_lost_from_journal.get(partition.group_id)
-            if hosted is None or wanted.replica_id in {_local_replica_id(hosted), gone}:
-                found.append((partition, wanted.replica_id))
-        return found
+            lost_replica_id = self._replicas_lost_from_journal.get(partition.group_id)
+            if hosted_group is None or desired_replica.replica_id in {
+                _local_replica_id(hosted_group),
+                lost_replica_id,
+            }:
+                lost_replicas.append((partition, desired_replica.replica_id))
+        return lost_replicas
 
-    async def request_replacements(self, forwarding: CommandForwarder) -> None:
+    async def request_replacements(self, forwarder: CommandForwarder) -> None:
         """Ask the metadata leader to assign this node a new replica for each one that it has lost."""
         for partition, replica_id in self.replicas_to_replace:
             command = RenewReplica(partition.topic_id, partition.number, replica_id)
             try:
-                await forwarding.execute(command, RENEW_TIMEOUT_MS)
+                await forwarder.execute(command, RENEW_TIMEOUT_MS)
             except StreamlogError as error:
                 _log.info("renewal_postponed", extra={"reason": str(error)})
                 return
@@ -172,7 +175,7 @@ class LocalReplicas:
                     self._changed_topic_ids[record.topic_id] = None
                 case PartitionsReassigned():
                     self._changed_topic_ids.update(
-                        (each.topic_id, None) for each in record.reassignments
+                        (reassignment.topic_id, None) for reassignment in record.reassignments
                     )
                 case PartitionsSettled():
                     self._changed_topic_ids.update(
@@ -195,10 +198,10 @@ class LocalReplicas:
         while True:
             await self._reconcile_needed.wait()
             self._reconcile_needed.clear()
-            local = self._local_state.state
-            if self._state is None or self._applied_metadata_offset < local.created_through:
+            local_state = self._local_state.state
+            if self._state is None or self._applied_metadata_offset < local_state.created_through:
                 continue
-            if local.creations_forgotten and not self._is_node_registered():
+            if local_state.creations_forgotten and not self._is_node_registered():
                 continue
             if not await self._reconcile(self._state, self._applied_metadata_offset):
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
@@ -209,45 +212,53 @@ class LocalReplicas:
 
         Return False if something failed or must wait, so that the caller has to try again.
         """
-        touched = self._changed_topic_ids
-        everything = self._must_check_all_topics
+        changed_topic_ids = self._changed_topic_ids
+        should_check_all_topics = self._must_check_all_topics
         self._changed_topic_ids = {}
         self._must_check_all_topics = False
-        if everything:
-            touched = dict.fromkeys((*state.topics, *self._groups_by_topic))
+        if should_check_all_topics:
+            changed_topic_ids = dict.fromkeys((*state.topics, *self._groups_by_topic))
             self._deferred_creations.clear()
             self._replicas_lost_from_journal.clear()
-        creations, removals, replacements = self._plan_replica_changes(state, touched)
-        for group_id, lost in list(self._lost_partitions.items()):
-            if not self._is_replica_still_lost(state, lost):
+        creations, removals, replacements = self._plan_replica_changes(state, changed_topic_ids)
+        for group_id, lost_partition in list(self._lost_partitions.items()):
+            if not self._is_replica_still_lost(state, lost_partition):
                 del self._lost_partitions[group_id]
-        waiting = await self._schedule_replacements(replacements, creations, removals)
+        has_pending_replacements = await self._schedule_replacements(
+            replacements, creations, removals
+        )
         if not creations and not removals:
             self._notify_changed()
             if self._local_state.state.creations_forgotten:
                 await self._save_progress(end, ())
-            return not waiting
+            return not has_pending_replacements
         # Remove first, because a new replica may replace an older one on this node.
         if removals:
             await self._save_progress(end, creations)
         failures = await self._run_replica_changes(
-            [partial(self._remove_replica, *each) for each in removals]
+            [partial(self._remove_replica, *removal) for removal in removals]
         )
         for listener in self._removal_listeners:
             for _, group_id in removals:
                 listener(group_id)
         if removals:
             self._notify_changed()
-        followed = [each for each in creations if not self._is_initial_leader(each)]
-        led = [each for each in creations if self._is_initial_leader(each)]
+        follower_creations = [
+            partition for partition in creations if not self._is_initial_leader(partition)
+        ]
+        leader_creations = [
+            partition for partition in creations if self._is_initial_leader(partition)
+        ]
         round_ms = HEAD_START_PER_REPLICA_MS * len(creations)
         failures += await self._run_replica_changes(
-            [partial(self._create_replica, p, round_ms) for p in followed]
+            [partial(self._create_replica, partition, round_ms) for partition in follower_creations]
         )
-        if any(len(each.replicas) > 1 for each in led if each.version == 0):
+        if any(
+            len(partition.replicas) > 1 for partition in leader_creations if partition.version == 0
+        ):
             await asyncio.sleep(LEADER_CREATION_PAUSE_MS / 1_000)
         failures += await self._run_replica_changes(
-            [partial(self._create_replica, each) for each in led]
+            [partial(self._create_replica, partition) for partition in leader_creations]
         )
         self._notify_changed()
         if failures:
@@ -259,11 +270,11 @@ class LocalReplicas:
                     "reason": str(failures[0]),
                 },
             )
-            self._changed_topic_ids.update(touched)
-            self._must_check_all_topics = self._must_check_all_topics or everything
+            self._changed_topic_ids.update(changed_topic_ids)
+            self._must_check_all_topics = self._must_check_all_topics or should_check_all_topics
             return False
         await self._save_progress(end, ())
-        return not waiting
+        return not has_pending_replacements
 
     async def _schedule_replacements(
         self,
@@ -278,8 +289,10 @@ class LocalReplicas:
         """
         if not replacements:
             return False
-        members = await self._fetch_committed_members([each.group_id for each in replacements])
-        waiting = False
+        members = await self._fetch_committed_members(
+            [partition.group_id for partition in replacements]
+        )
+        has_pending_replacements = False
         for partition in replacements:
             replica = self._desired_local_replica(partition)
             assert replica is not None
@@ -291,22 +304,22 @@ class LocalReplicas:
                 self._lost_partitions.pop(partition.group_id, None)
             else:
                 self._changed_topic_ids[partition.topic_id] = None
-                waiting = True
-        return waiting
+                has_pending_replacements = True
+        return has_pending_replacements
 
-    async def _save_progress(self, end: Position, due: Sequence[Partition]) -> None:
+    async def _save_progress(self, end: Position, due_creations: Sequence[Partition]) -> None:
         """Record on disk that the replica changes below metadata offset `end` have been carried out.
 
-        The deferred creations and the partitions in `due` are recorded as not yet created.
+        The deferred creations and the partitions in `due_creations` are recorded as not yet created.
         """
-        waiting = dict(self._deferred_creations)
-        for partition in due:
-            newest = self._newest_local_replica(partition)
-            assert newest is not None
-            waiting[partition.group_id] = newest.replica_id
+        pending_creations = dict(self._deferred_creations)
+        for partition in due_creations:
+            newest_replica = self._newest_local_replica(partition)
+            assert newest_replica is not None
+            pending_creations[partition.group_id] = newest_replica.replica_id
         await self._local_state.save(
             created_through=end,
-            waiting=tuple(sorted(waiting.items())),
+            waiting=tuple(sorted(pending_creations.items())),
             creations_forgotten=False,
         )
 
@@ -315,59 +328,63 @@ class LocalReplicas:
             listener()
 
     def _plan_replica_changes(
-        self, state: MetadataState, touched: dict[int, None]
+        self, state: MetadataState, changed_topic_ids: dict[int, None]
     ) -> tuple[list[Partition], list[tuple[int, GroupId]], list[Partition]]:
-        """Return which local replicas of the `touched` topics to create, remove, or replace as lost."""
+        """Return which local replicas of the changed topics to create, remove, or replace as lost."""
         creations: list[Partition] = []
         removals: list[tuple[int, GroupId]] = []
         replacements: list[Partition] = []
-        local = self._local_state.state
-        not_yet_here = dict(local.waiting) | self._deferred_creations
-        for topic_id in touched:
+        local_state = self._local_state.state
+        pending_creations = dict(local_state.waiting) | self._deferred_creations
+        for topic_id in changed_topic_ids:
             topic = state.topics.get(topic_id)
-            wanted: dict[GroupId, None] = {}
+            needed_group_ids: dict[GroupId, None] = {}
             for partition in topic.partitions if topic else ():
                 group_id = partition.group_id
-                hosted = self._group_host.groups.get(group_id)
-                newest = self._newest_local_replica(partition)
-                own = self._desired_local_replica(partition)
+                hosted_group = self._group_host.groups.get(group_id)
+                newest_replica = self._newest_local_replica(partition)
+                desired_replica = self._desired_local_replica(partition)
                 self._deferred_creations.pop(group_id, None)
                 self._replicas_lost_from_journal.pop(group_id, None)
-                was_here = newest is not None and (
-                    local.creations_forgotten
+                was_here = newest_replica is not None and (
+                    local_state.creations_forgotten
                     or (
-                        partition.metadata_offset_of_placement(newest) < local.created_through
-                        and not_yet_here.get(group_id) != newest.replica_id
+                        partition.metadata_offset_of_placement(newest_replica)
+                        < local_state.created_through
+                        and pending_creations.get(group_id) != newest_replica.replica_id
                     )
                 )
-                if hosted is not None and self._is_replica_needed(partition, hosted):
-                    wanted[group_id] = None
-                    replaced = newest is not None and newest.replica_id != _local_replica_id(hosted)
-                    if newest is not None and replaced and was_here:
-                        self._replicas_lost_from_journal[group_id] = newest.replica_id
-                    elif newest is not None and replaced:
-                        self._deferred_creations[group_id] = newest.replica_id
-                    if own is not None and (
-                        hosted.log.lost or group_id in self._replicas_lost_from_journal
+                if hosted_group is not None and self._is_replica_needed(partition, hosted_group):
+                    needed_group_ids[group_id] = None
+                    is_replaced = (
+                        newest_replica is not None
+                        and newest_replica.replica_id != _local_replica_id(hosted_group)
+                    )
+                    if newest_replica is not None and is_replaced and was_here:
+                        self._replicas_lost_from_journal[group_id] = newest_replica.replica_id
+                    elif newest_replica is not None and is_replaced:
+                        self._deferred_creations[group_id] = newest_replica.replica_id
+                    if desired_replica is not None and (
+                        hosted_group.log.lost or group_id in self._replicas_lost_from_journal
                     ):
                         self._report_lost_replica(partition)
-                        if own.replica_id == self._deferred_creations.get(group_id):
+                        if desired_replica.replica_id == self._deferred_creations.get(group_id):
                             replacements.append(partition)
                     continue
-                if newest is None:
+                if newest_replica is None:
                     continue
-                is_leaving = newest in partition.leaving
-                if was_here or partition.initial_membership(newest) is None:
+                is_leaving = newest_replica in partition.leaving
+                if was_here or partition.initial_membership(newest_replica) is None:
                     if not is_leaving:
                         self._report_lost_replica(partition)
-                elif is_leaving and not partition.is_initial_member(newest):
+                elif is_leaving and not partition.is_initial_member(newest_replica):
                     self._deferred_creations[group_id] = (
-                        newest.replica_id
+                        newest_replica.replica_id
                     )  # it may become desired again
                 else:
                     creations.append(partition)
             for group_id in self._groups_by_topic.get(topic_id, {}):
-                if group_id in wanted:
+                if group_id in needed_group_ids:
                     continue
                 if topic is None:
                     self._deferred_creations.pop(group_id, None)
@@ -404,13 +421,13 @@ class LocalReplicas:
 
     def _newest_local_replica(self, partition: Partition) -> Replica | None:
         """Return the partition's newest replica in this data directory, even if it is moving away."""
-        here = [
-            each
-            for each in (*partition.replicas, *partition.leaving)
-            if (each.node_id, each.directory_id)
+        local_replicas = [
+            replica
+            for replica in (*partition.replicas, *partition.leaving)
+            if (replica.node_id, replica.directory_id)
             == (self._identity.node_id, self._identity.directory_id)
         ]
-        return max(here, key=lambda each: each.replica_id, default=None)
+        return max(local_replicas, key=lambda replica: replica.replica_id, default=None)
 
     def _is_replica_obsolete(
         self, state: MetadataState, topic: Topic | None, group_id: GroupId
@@ -422,36 +439,40 @@ class LocalReplicas:
         """
         if topic is None:
             return group_id < state.next_group_id
-        hosted = self._group_host.groups[group_id]
-        if hosted.creation.partition >= len(topic.partitions):
+        hosted_group = self._group_host.groups[group_id]
+        if hosted_group.creation.partition >= len(topic.partitions):
             return False
-        partition = topic.partitions[hosted.creation.partition]
+        partition = topic.partitions[hosted_group.creation.partition]
         return (
-            partition.group_id == group_id and _local_replica_id(hosted) < partition.next_replica_id
+            partition.group_id == group_id
+            and _local_replica_id(hosted_group) < partition.next_replica_id
         )
 
-    def _is_replica_still_lost(self, state: MetadataState, lost: Partition) -> bool:
+    def _is_replica_still_lost(self, state: MetadataState, lost_partition: Partition) -> bool:
         """Return whether a partition that was reported as lost still lacks a usable replica on this node.
 
         Return False once the lost replica is gone from both the disk and the partition's assignment.
         """
-        if lost.group_id in self._group_host.groups:
+        if lost_partition.group_id in self._group_host.groups:
             return (
-                lost.group_id in self._replicas_lost_from_journal
-                or self._group_host.groups[lost.group_id].log.lost
+                lost_partition.group_id in self._replicas_lost_from_journal
+                or self._group_host.groups[lost_partition.group_id].log.lost
             )
-        topic = state.topics.get(lost.topic_id)
-        if topic is None or lost.number >= len(topic.partitions):
+        topic = state.topics.get(lost_partition.topic_id)
+        if topic is None or lost_partition.number >= len(topic.partitions):
             return False
         return self._desired_local_replica(
-            topic.partitions[lost.number]
-        ) == self._desired_local_replica(lost)
+            topic.partitions[lost_partition.number]
+        ) == self._desired_local_replica(lost_partition)
 
     @staticmethod
-    def _is_replica_needed(partition: Partition, hosted: ReplicatedGroup) -> bool:
+    def _is_replica_needed(partition: Partition, hosted_group: ReplicatedGroup) -> bool:
         """Return whether the metadata still lists the local replica, as assigned or as moving away."""
-        own = _local_replica_id(hosted)
-        return any(each.replica_id == own for each in (*partition.replicas, *partition.leaving))
+        local_replica_id = _local_replica_id(hosted_group)
+        return any(
+            replica.replica_id == local_replica_id
+            for replica in (*partition.replicas, *partition.leaving)
+        )
 
     def _is_initial_leader(self, partition: Partition) -> bool:
         """Return whether this node is the preferred leader of a partition that has never moved."""
@@ -461,14 +482,14 @@ class LocalReplicas:
         topic = None if self._state is None else self._state.topics.get(partition.topic_id)
         if topic is None:
             return  # It was deleted meanwhile, and its replicas must not differ in their creation.
-        local = self._newest_local_replica(partition)
-        assert local is not None
-        membership = partition.initial_membership(local)
+        newest_replica = self._newest_local_replica(partition)
+        assert newest_replica is not None
+        membership = partition.initial_membership(newest_replica)
         assert membership is not None
         creation = GroupCreation(
             partition.group_id,
             membership,
-            local.replica_id,
+            newest_replica.replica_id,
             PARTITION_GROUP_KIND,
             partition.topic_id,
             partition.number,
@@ -494,9 +515,9 @@ class LocalReplicas:
 
     def _report_lost_replica(self, partition: Partition) -> None:
         """Record that the partition's local replica is lost, and log that the first time."""
-        known = partition.group_id in self._lost_partitions
+        was_reported = partition.group_id in self._lost_partitions
         self._lost_partitions[partition.group_id] = partition
-        if known:
+        if was_reported:
             return
         note = "the replica is not recreated, because a blank replica must not vote"
         if partition.group_id in self._group_host.groups:
@@ -525,5 +546,5 @@ class LocalReplicas:
             _log.info("group_unknown", extra={"group": group_id})
 
 
-def _local_replica_id(hosted: ReplicatedGroup) -> ReplicaId:
-    return hosted.creation.local_replica_id
+def _local_replica_id(hosted_group: ReplicatedGroup) -> ReplicaId:
+    return hosted_group.creation.local_replica_id

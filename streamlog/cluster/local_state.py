@@ -80,14 +80,14 @@ class LocalStateFile:
         knows which replicas must exist. Also raises OSError.
         """
         try:
-            sealed = await read_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION)
+            sealed_file = await read_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION)
         except DamagedFile as error:
             raise StorageFailed(
                 "reading the node's state", f"{error}. {RECOVERY_ADVICE}"
             ) from error
-        if sealed is None:
+        if sealed_file is None:
             return
-        message = pb.LocalState.FromString(sealed.content)
+        message = pb.LocalState.FromString(sealed_file.content)
         self._state = LocalState(
             bootstrap_record_from_proto(message.bootstrap_record)
             if message.HasField("bootstrap_record")
@@ -95,34 +95,39 @@ class LocalStateFile:
             ReplicaId(message.metadata_replica_id) if message.metadata_replica_id else None,
             message.metadata_group_created,
             Position(message.created_through),
-            tuple((GroupId(each.group_id), ReplicaId(each.replica_id)) for each in message.waiting),
+            tuple(
+                (GroupId(waiting_replica.group_id), ReplicaId(waiting_replica.replica_id))
+                for waiting_replica in message.waiting
+            ),
             message.creations_forgotten,
         )
 
     async def save(self, **changes: Any) -> None:
         """Change the given fields of `LocalState`, and write the file durably. Raises OSError."""
         async with self._lock:
-            before = self._state
-            after = replace(self._state, **changes)
-            if after == before:
+            old_state = self._state
+            new_state = replace(self._state, **changes)
+            if new_state == old_state:
                 return
             invariant(
-                before.bootstrap_record in {None, after.bootstrap_record},
+                old_state.bootstrap_record in {None, new_state.bootstrap_record},
                 "a node changed its cluster",
             )
-            invariant(before.created_through <= after.created_through, "a mark moved back")
+            invariant(old_state.created_through <= new_state.created_through, "a mark moved back")
             message = pb.LocalState(
-                metadata_replica_id=after.metadata_replica_id or 0,
-                metadata_group_created=after.metadata_group_created,
-                created_through=after.created_through,
+                metadata_replica_id=new_state.metadata_replica_id or 0,
+                metadata_group_created=new_state.metadata_group_created,
+                created_through=new_state.created_through,
                 waiting=[
                     pb.WaitingReplica(group_id=group_id, replica_id=replica_id)
-                    for group_id, replica_id in after.waiting
+                    for group_id, replica_id in new_state.waiting
                 ],
-                creations_forgotten=after.creations_forgotten,
+                creations_forgotten=new_state.creations_forgotten,
             )
-            if after.bootstrap_record is not None:
-                message.bootstrap_record.CopyFrom(bootstrap_record_to_proto(after.bootstrap_record))
+            if new_state.bootstrap_record is not None:
+                message.bootstrap_record.CopyFrom(
+                    bootstrap_record_to_proto(new_state.bootstrap_record)
+                )
             content = message.SerializeToString(deterministic=True)
             await write_sealed(self._disk, PATH, _MAGIC, FORMAT_VERSION, content)
-            self._state = after
+            self._state = new_state

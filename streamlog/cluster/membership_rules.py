@@ -111,19 +111,21 @@ def format_controllers(config: NodeConfig) -> str:
 # A member starts.
 
 
-def check_local_state(identity: DirectoryIdentity, recorded: BootstrapRecord | None) -> None:
+def check_local_state(identity: DirectoryIdentity, saved_record: BootstrapRecord | None) -> None:
     """Raise StorageFailed if the node has joined a cluster, but `cluster.state` is missing or foreign.
 
     A foreign file belongs to another cluster. The file says which replicas were created on this node.
     Without it, lost replicas would be recreated empty.
     """
     cluster_id = identity.cluster_id
-    if cluster_id == 0 or (recorded is not None and recorded.cluster_id == cluster_id):
+    if cluster_id == 0 or (saved_record is not None and saved_record.cluster_id == cluster_id):
         return
-    what = "is missing" if recorded is None else f"is of cluster {recorded.cluster_id:032x}"
+    problem = (
+        "is missing" if saved_record is None else f"is of cluster {saved_record.cluster_id:032x}"
+    )
     raise StorageFailed(
         "reading the node's state",
-        f"{LOCAL_STATE_PATH} {what}, but the data directory belongs to cluster"
+        f"{LOCAL_STATE_PATH} {problem}, but the data directory belongs to cluster"
         f" {cluster_id:032x}. {STATE_ADVICE}",
     )
 
@@ -164,24 +166,26 @@ def duplicate_identity_error(
 
 def check_controllers_in_own_cluster(
     config: NodeConfig,
-    own: BootstrapRecord,
-    remembered: Sequence[NodeId],
+    own_record: BootstrapRecord,
+    remembered_controllers: Sequence[NodeId],
     answers: Sequence[DescribeNodeAnswer],
 ) -> None:
     """Raise CLUSTER_MISMATCH if more configured controllers are in another cluster than in this node's.
 
-    They must also be more than half as many as the `remembered` controllers, which this node's own
+    They must also be more than half as many as the `remembered_controllers`, which this node's own
     metadata log names.
     """
     records = [answer.bootstrap_record for answer in answers if answer.bootstrap_record is not None]
-    others = [record for record in records if record != own]
-    same = len(records) - len(others) + config.is_controller
-    if len(others) > same and 2 * len(others) > len(remembered):
+    foreign_records = [record for record in records if record != own_record]
+    own_cluster_count = len(records) - len(foreign_records) + config.is_controller
+    if len(foreign_records) > own_cluster_count and 2 * len(foreign_records) > len(
+        remembered_controllers
+    ):
         raise StreamlogError(
             Reason.CLUSTER_MISMATCH,
             f"the data directory of node {config.node_id} belongs to cluster"
-            f" {own.cluster_id:032x}, the controllers to {others[0].cluster_id:032x}",
-            {"cluster_id": f"{others[0].cluster_id:032x}"},
+            f" {own_record.cluster_id:032x}, the controllers to {foreign_records[0].cluster_id:032x}",
+            {"cluster_id": f"{foreign_records[0].cluster_id:032x}"},
         )
 
 
@@ -201,11 +205,11 @@ def check_blank_node_config(config: NodeConfig) -> None:
             " controller: start it with new.cluster (--new-cluster) to form a new cluster",
             {"key": "new.cluster", "value": "false"},
         )
-    listed = dict(config.controllers).get(config.node_id, config.advertised)
-    if listed != config.advertised:
+    listed_address = dict(config.controllers).get(config.node_id, config.advertised)
+    if listed_address != config.advertised:
         raise StreamlogError(
             Reason.INVALID_CONFIG,
-            f"controllers has node {config.node_id} at {listed}, but this node advertises"
+            f"controllers has node {config.node_id} at {listed_address}, but this node advertises"
             f" {config.advertised}: use a node id that nobody has, or correct the list",
             {"key": "controllers", "value": format_controllers(config)},
         )
@@ -216,21 +220,21 @@ def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapR
 
     Raises CLUSTER_MISMATCH if they report different records.
     """
-    first: tuple[NodeId, BootstrapRecord] | None = None
+    first_node_and_record: tuple[NodeId, BootstrapRecord] | None = None
     for answer in answers:
         record = answer.bootstrap_record
         if record is None:
             continue
-        if first is None:
-            first = answer.node_id, record
-        elif record != first[1]:
+        if first_node_and_record is None:
+            first_node_and_record = answer.node_id, record
+        elif record != first_node_and_record[1]:
             raise StreamlogError(
                 Reason.CLUSTER_MISMATCH,
-                f"controller {first[0]} belongs to cluster {first[1].cluster_id:032x},"
+                f"controller {first_node_and_record[0]} belongs to cluster {first_node_and_record[1].cluster_id:032x},"
                 f" controller {answer.node_id} to {record.cluster_id:032x}: name the controllers of"
                 " one cluster",
             )
-    return None if first is None else first[1]
+    return None if first_node_and_record is None else first_node_and_record[1]
 
 
 def find_own_bootstrap_replica(
@@ -240,25 +244,27 @@ def find_own_bootstrap_replica(
 
     Raises NODE_ID_TAKEN if the record has this node's id with another data directory.
     """
-    own = next((r for r in record.membership.voters if r.node_id == identity.node_id), None)
-    if own is not None and own.directory_id != identity.directory_id:
+    own_replica = next(
+        (voter for voter in record.membership.voters if voter.node_id == identity.node_id), None
+    )
+    if own_replica is not None and own_replica.directory_id != identity.directory_id:
         raise StreamlogError(
             Reason.NODE_ID_TAKEN,
-            f"node id {own.node_id} belongs to data directory"
-            f" {own.directory_id:032x} in cluster {record.cluster_id:032x}, this is"
+            f"node id {own_replica.node_id} belongs to data directory"
+            f" {own_replica.directory_id:032x} in cluster {record.cluster_id:032x}, this is"
             f" {identity.directory_id:032x}: a blank or other disk needs a node id"
             " that was never used",
-            {"node_id": str(own.node_id)},
+            {"node_id": str(own_replica.node_id)},
         )
-    return own
+    return own_replica
 
 
 def answers_with_other_controllers(
     config: NodeConfig, answers: Sequence[DescribeNodeAnswer]
 ) -> Sequence[DescribeNodeAnswer]:
     """Return the answers of the nodes whose list of controllers differs from this node's."""
-    listed = format_controllers(config)
-    return [answer for answer in answers if answer.controllers != listed]
+    configured_controllers = format_controllers(config)
+    return [answer for answer in answers if answer.controllers != configured_controllers]
 
 
 def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> bool:
@@ -274,13 +280,13 @@ def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> 
 
 def check_controller_hosts(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> None:
     """Raise INVALID_CONFIG if two controllers of a new cluster would run on one host."""
-    first_on = {config.host_name: config.node_id}
+    first_node_by_host = {config.host_name: config.node_id}
     for answer in answers:
-        first = first_on.setdefault(answer.host, answer.node_id)
-        if answer.host and first != answer.node_id:
+        first_node_id = first_node_by_host.setdefault(answer.host, answer.node_id)
+        if answer.host and first_node_id != answer.node_id:
             raise StreamlogError(
                 Reason.INVALID_CONFIG,
-                f"the controllers must be on different hosts, but nodes {first} and"
+                f"the controllers must be on different hosts, but nodes {first_node_id} and"
                 f" {answer.node_id} both run on {answer.host}: correct controllers or host.name",
                 {"key": "controllers", "value": format_controllers(config)},
             )
@@ -334,17 +340,17 @@ def check_no_other_process(node_id: NodeId, boot_id: int, live_boot_id: int) -> 
 
 
 def superseded_process_error(
-    identity: DirectoryIdentity, boot_id: int, registered: Node | None
+    identity: DirectoryIdentity, boot_id: int, registered_node: Node | None
 ) -> StreamlogError | None:
     """Return an IDENTITY_IN_USE error if the metadata has another process registered as this node.
 
     Otherwise return None. That process runs on the same data directory, or on a copy of it.
     """
-    if registered is None or registered.boot_id == boot_id:
+    if registered_node is None or registered_node.boot_id == boot_id:
         return None
     return StreamlogError(
         Reason.IDENTITY_IN_USE,
-        f"node {identity.node_id} was started once more, at {registered.address}, on data"
+        f"node {identity.node_id} was started once more, at {registered_node.address}, on data"
         f" directory {identity.directory_id:032x} or a copy of it: only one of them may"
         " run, so this one stops",
         {"node_id": str(identity.node_id)},

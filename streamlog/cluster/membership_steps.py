@@ -80,69 +80,82 @@ MembershipStep = ChangeMembers | HandOverLeadership | WaitForReplicas | Membersh
 
 
 def next_membership_step(
-    present: Membership, target: Membership, own: ReplicaId, ready: Callable[[Replica], bool]
+    current_membership: Membership,
+    target: Membership,
+    own_replica_id: ReplicaId,
+    is_ready: Callable[[Replica], bool],
 ) -> MembershipStep:
-    """Choose the next safe step in changing a Raft group's members from `present` to `target`.
+    """Choose the next safe step in changing a Raft group's members from `current_membership` to `target`.
 
     Args:
-        present: the membership in force.
+        current_membership: the membership in force.
         target: the desired membership, which must not be a joint configuration.
-        own: this node's replica, which is the leader.
-        ready: returns whether a replica is alive and nearly caught up.
+        own_replica_id: this node's replica, which is the leader.
+        is_ready: returns whether a replica is alive and nearly caught up.
     """
-    if present.joint:
+    if current_membership.joint:
         return WaitForReplicas()
-    if present == target:
+    if current_membership == target:
         return MembershipChangeDone()
-    desired = (*target.voters, *target.learners)
-    missing = [replica for replica in desired if present.find(replica.replica_id) is None]
-    if missing:
-        stay = [learner for learner in present.learners if learner in desired]
-        learners = tuple(sorted((*stay, *missing)))
-        return ChangeMembers(Membership(present.voters, (), learners, target.version))
-    newcomers = [voter for voter in target.voters if not present.is_voter(voter.replica_id)]
-    if not all(ready(newcomer) for newcomer in newcomers):
+    desired_replicas = (*target.voters, *target.learners)
+    missing_replicas = [
+        replica
+        for replica in desired_replicas
+        if current_membership.find(replica.replica_id) is None
+    ]
+    if missing_replicas:
+        staying_learners = [
+            learner for learner in current_membership.learners if learner in desired_replicas
+        ]
+        learners = tuple(sorted((*staying_learners, *missing_replicas)))
+        return ChangeMembers(Membership(current_membership.voters, (), learners, target.version))
+    newcomers = [
+        voter for voter in target.voters if not current_membership.is_voter(voter.replica_id)
+    ]
+    if not all(is_ready(newcomer) for newcomer in newcomers):
         return WaitForReplicas()
-    if any(voter.replica_id == own for voter in target.voters):
+    if any(voter.replica_id == own_replica_id for voter in target.voters):
         return ChangeMembers(target)
     successors = tuple(
-        voter for voter in target.voters if present.is_voter(voter.replica_id) and ready(voter)
+        voter
+        for voter in target.voters
+        if current_membership.is_voter(voter.replica_id) and is_ready(voter)
     )
     if successors:
         return HandOverLeadership(successors)
     if not newcomers:
         return WaitForReplicas()
-    leader = present.find(own)
+    leader = current_membership.find(own_replica_id)
     assert leader is not None
-    others = tuple(learner for learner in target.learners if learner != leader)
+    other_learners = tuple(learner for learner in target.learners if learner != leader)
     voters = tuple(sorted((*target.voters, leader)))
-    return ChangeMembers(Membership(voters, (), others, target.version))
+    return ChangeMembers(Membership(voters, (), other_learners, target.version))
 
 
 async def take_membership_step(
     group: ReplicatedGroup,
     target: Membership,
-    live: Collection[NodeId],
-    ends: RecentLogEnds,
+    live_node_ids: Collection[NodeId],
+    recent_log_ends: RecentLogEnds,
     *,
     may_begin: bool = True,
 ) -> bool:
     """Take one step in changing a Raft group's members to `target`. Return True once that is committed.
 
-    Pass the same `ends` in each call for the group. Without `may_begin`, no replicas are added, so no
+    Pass the same `recent_log_ends` in each call for the group. Without `may_begin`, no replicas are added, so no
     copying of the log begins. Raises ReplicationError if the step failed, and the caller should retry.
     """
     if not group.is_established_leader:
         return False
     progress = group.replica_progress()
-    end = group.log.end.end
-    enough = ends.record_end(end)
+    log_end = group.log.end.end
+    catch_up_position = recent_log_ends.record_end(log_end)
 
     def ready(replica: Replica) -> bool:
         match = progress.get(replica.replica_id, Position(0))
-        may_vote = match >= enough or group.membership.is_voter(replica.replica_id)
-        lag = group.creation.offsets_between(match, end)
-        return replica.node_id in live and lag <= LAG_OFFSETS_MAX and may_vote
+        may_vote = match >= catch_up_position or group.membership.is_voter(replica.replica_id)
+        lag = group.creation.offsets_between(match, log_end)
+        return replica.node_id in live_node_ids and lag <= LAG_OFFSETS_MAX and may_vote
 
     step = next_membership_step(group.membership, target, group.creation.local_replica_id, ready)
     try:
@@ -151,16 +164,22 @@ async def take_membership_step(
                 case MembershipChangeDone():
                     await group.change_membership(target)  # returns when it is committed
                     return True
-                case ChangeMembers(to):
+                case ChangeMembers(step_target):
                     find = group.membership.find
-                    begins = any(find(each.replica_id) is None for each in to.replicas())
-                    if may_begin or not begins:
-                        await group.change_membership(to)
-                case HandOverLeadership(to):
-                    most_first = sorted(
-                        to, key=lambda each: progress.get(each.replica_id, 0), reverse=True
+                    has_new_replicas = any(
+                        find(replica.replica_id) is None for replica in step_target.replicas()
                     )
-                    await transfer_leadership(group, [each.node_id for each in most_first])
+                    if may_begin or not has_new_replicas:
+                        await group.change_membership(step_target)
+                case HandOverLeadership(step_target):
+                    ranked_successors = sorted(
+                        step_target,
+                        key=lambda replica: progress.get(replica.replica_id, 0),
+                        reverse=True,
+                    )
+                    await transfer_leadership(
+                        group, [replica.node_id for replica in ranked_successors]
+                    )
                 case WaitForReplicas():
                     pass
     except TimeoutError:

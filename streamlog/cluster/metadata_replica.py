@@ -68,24 +68,24 @@ class MetadataReplicaOpener:
         Raises StreamlogError, StorageFailed or OSError.
         """
         group = self._group_host.groups.get(METADATA_GROUP)
-        local = self._local_state.state
-        if group is None and local.metadata_group_created:
+        local_state = self._local_state.state
+        if group is None and local_state.metadata_group_created:
             raise StreamlogError(
                 Reason.CORRUPT_LOG,
                 f"the metadata of cluster {bootstrap_record.cluster_id:032x} was on this disk and is gone:"
                 " start the node with an empty data directory and a node id that was never used",
             )
-        if group.log.lost if group is not None else local.creations_forgotten:
+        if group.log.lost if group is not None else local_state.creations_forgotten:
             group = await self._recover_or_replace_replica(group, bootstrap_record)
-            local = self._local_state.state
+            local_state = self._local_state.state
         if group is None:
-            assert local.metadata_replica_id is not None
-            group = await self._create_replica(bootstrap_record, local.metadata_replica_id)
-        if group.creation.local_replica_id != local.metadata_replica_id:
+            assert local_state.metadata_replica_id is not None
+            group = await self._create_replica(bootstrap_record, local_state.metadata_replica_id)
+        if group.creation.local_replica_id != local_state.metadata_replica_id:
             raise StorageFailed(
                 "reading the node's state",
                 f"{LOCAL_STATE_PATH} is another node's: it names replica"
-                f" {local.metadata_replica_id} of the metadata, here is"
+                f" {local_state.metadata_replica_id} of the metadata, here is"
                 f" {group.creation.local_replica_id}. {STATE_ADVICE}",
             )
         await self._local_state.save(metadata_group_created=True)
@@ -96,8 +96,8 @@ class MetadataReplicaOpener:
     ) -> ReplicatedGroup:
         membership = bootstrap_record.membership
         if not membership.is_voter(replica_id):
-            own = Replica(replica_id, self._identity.node_id, self._identity.directory_id)
-            membership = Membership(membership.voters, learners=(own,))
+            local_replica = Replica(replica_id, self._identity.node_id, self._identity.directory_id)
+            membership = Membership(membership.voters, learners=(local_replica,))
         creation = GroupCreation(
             METADATA_GROUP, membership, replica_id, METADATA_GROUP_KIND, freed_by_snapshots=True
         )
@@ -115,43 +115,49 @@ class MetadataReplicaOpener:
 
         Raises StreamlogError if the node must stop, or OSError.
         """
-        own = lost = None if group is None else group.creation.local_replica_id
+        local_replica_id = lost_replica_id = (
+            None if group is None else group.creation.local_replica_id
+        )
         if group is None or self._local_state.state.metadata_group_created:
-            # This may be a successor of `own` whose creation a damaged journal forgot.
-            lost = self._local_state.state.metadata_replica_id or own
-        assert lost is not None
+            # This may be a successor of `local_replica_id` whose creation a damaged journal forgot.
+            lost_replica_id = self._local_state.state.metadata_replica_id or local_replica_id
+        assert lost_replica_id is not None
         _log.error(
             "metadata_replica_lost",
             extra={
-                "replica_id": lost,
+                "replica_id": lost_replica_id,
                 "note": "part of the journal is missing or unreadable, and it may have held a vote."
                 " The other controllers are asked for a new replica. If they have no majority, stop"
                 " the controllers whose replica is lost, and run `streamlog cluster force-recover`"
                 " to continue with the most complete replica",
             },
         )
-        while self._local_state.state.metadata_replica_id == lost:
-            if group is not None and own == lost and not group.log.lost:
+        while self._local_state.state.metadata_replica_id == lost_replica_id:
+            if group is not None and local_replica_id == lost_replica_id and not group.log.lost:
                 self._problems.clear(Problem.METADATA_REPLICA_LOST)
                 return group
             command = replace(
-                self._build_registration(bootstrap_record.cluster_id), lost_metadata_replica=lost
+                self._build_registration(bootstrap_record.cluster_id),
+                lost_metadata_replica=lost_replica_id,
             )
             try:
-                executed = await self._forwarder.execute(command, TIMEOUT_MS)
+                command_result = await self._forwarder.execute(command, TIMEOUT_MS)
             except StreamlogError as error:
                 if error.reason in FATAL_REASONS:
                     raise
                 await self._report_loss_and_pause(str(error))
                 continue
-            if executed.node is None or executed.node.metadata_replica_id == lost:
+            if (
+                command_result.node is None
+                or command_result.node.metadata_replica_id == lost_replica_id
+            ):
                 await self._report_loss_and_pause(
                     "the metadata leader's release cannot replace lost replicas"
                 )
                 continue
             # Save both at once, so that a restart knows that the group must be created again.
             await self._local_state.save(
-                metadata_replica_id=executed.node.metadata_replica_id,
+                metadata_replica_id=command_result.node.metadata_replica_id,
                 metadata_group_created=False,
             )
         self._problems.clear(Problem.METADATA_REPLICA_LOST)

@@ -201,11 +201,11 @@ class MetadataOperations:
         async with self._producer_ids_lock:
             if self._next_producer_id == self._producer_id_block_end:
                 # Asking twice at worst wastes a block.
-                executed = await self._forwarder.execute(
+                command_result = await self._forwarder.execute(
                     AllocateProducerIds(self._node_id, PRODUCER_ID_BLOCK_SIZE),
                     timeout_ms or self._settings.current.request_timeout_ms,
                 )
-                self._next_producer_id = executed.first_producer_id
+                self._next_producer_id = command_result.first_producer_id
                 self._producer_id_block_end = self._next_producer_id + PRODUCER_ID_BLOCK_SIZE
             self._next_producer_id += 1
             return self._next_producer_id - 1
@@ -263,7 +263,7 @@ class MetadataOperations:
         return (await self._execute_and_wait(command)).cluster_version
 
     async def move_partitions(
-        self, wanted: Sequence[Assignment], *, force: bool = False, validate_only: bool = False
+        self, assignments: Sequence[Assignment], *, force: bool = False, validate_only: bool = False
     ) -> None:
         """Assign partitions to new nodes. Either all assignments are accepted, or none is.
 
@@ -271,7 +271,7 @@ class MetadataOperations:
         """
         await self._execute_and_wait(
             ReassignPartitions(
-                tuple(wanted), force, validate_only, request_id=self._new_request_id()
+                tuple(assignments), force, validate_only, request_id=self._new_request_id()
             )
         )
 
@@ -289,17 +289,20 @@ class MetadataOperations:
             )
         )
 
-    async def plan_balance(self, count: int, worker: ComputeWorker) -> tuple[Assignment, ...]:
-        """Propose at most `count` partition moves that even out the nodes' load, without making them.
+    async def plan_balance(
+        self, max_move_count: int, worker: ComputeWorker
+    ) -> tuple[Assignment, ...]:
+        """Propose at most `max_move_count` partition moves that even out the nodes' load, without making them.
 
         The plan is based on the metadata that this node has applied.
         """
         state = self._view.state
         if state is None:
             return ()
-        dead = state.dead_nodes(self._group_host.live_nodes())
+        dead_nodes = state.dead_nodes(self._group_host.live_nodes())
         return moves_to_assignments(
-            state, await worker.run(lambda: MovePlanner(state, dead).plan_balance(count))
+            state,
+            await worker.run(lambda: MovePlanner(state, dead_nodes).plan_balance(max_move_count)),
         )
 
     # Access.
@@ -313,27 +316,29 @@ class MetadataOperations:
         """
         if command.merge_credentials:
             self._require_kafka_cluster_version("changing single credentials")
-        users = [each.name for each in command.put if isinstance(each, User)]
+        user_names = [
+            access_entry.name for access_entry in command.put if isinstance(access_entry, User)
+        ]
         may_be_new = not (command.validate_only or command.only_first)
-        for prepare in self.user_creation_hooks if users and may_be_new else ():
-            await prepare(users)
-        key = self._random.getrandbits(256).to_bytes(32)
-        executed = await self._execute_and_wait(
-            replace(command, decoy_key=key, request_id=self._new_request_id())
+        for creation_hook in self.user_creation_hooks if user_names and may_be_new else ():
+            await creation_hook(user_names)
+        decoy_key = self._random.getrandbits(256).to_bytes(32)
+        command_result = await self._execute_and_wait(
+            replace(command, decoy_key=decoy_key, request_id=self._new_request_id())
         )
-        assert executed.access_changed is not None
-        return executed.access_changed, executed.metadata_offset
+        assert command_result.access_changed is not None
+        return command_result.access_changed, command_result.metadata_offset
 
-    def _require_kafka_cluster_version(self, what: str) -> None:
+    def _require_kafka_cluster_version(self, feature: str) -> None:
         """Raise UNSUPPORTED_VERSION if the cluster version is older than support for Kafka's protocol.
 
-        `what` names the requested feature. This node must check, because a metadata leader of an older
+        `feature` names the requested feature. This node must check, because a metadata leader of an older
         release would silently ignore the command's new field.
         """
         if self._view.state is None or self._view.state.cluster_version < VERSION_WITH_KAFKA:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                f"{what} needs cluster version {VERSION_WITH_KAFKA}: upgrade all nodes, then"
+                f"{feature} needs cluster version {VERSION_WITH_KAFKA}: upgrade all nodes, then"
                 " `streamlog cluster raise-version`",
             )
 
@@ -344,10 +349,10 @@ class MetadataOperations:
     async def _execute_topic_command(
         self, command: Command, timeout_ms: float | None = None
     ) -> Topic:
-        executed = await self._execute_and_wait(command, timeout_ms)
-        if executed.topic is None:
+        command_result = await self._execute_and_wait(command, timeout_ms)
+        if command_result.topic is None:
             raise StreamlogError(Reason.INTERNAL_ERROR, "the metadata leader named no topic")
-        return executed.topic
+        return command_result.topic
 
     async def _execute_and_wait(
         self, command: Command, timeout_ms: float | None = None
@@ -357,11 +362,11 @@ class MetadataOperations:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE, "this node has not joined its cluster yet"
             )
-        executed = await self._forwarder.execute(
+        command_result = await self._forwarder.execute(
             command, timeout_ms or self._settings.current.request_timeout_ms
         )
-        await self.wait_until_applied(executed.metadata_offset)
-        return executed
+        await self.wait_until_applied(command_result.metadata_offset)
+        return command_result
 
     async def fetch_current_metadata(self) -> MetadataState:
         """Return metadata that has every change that was committed before the call.
@@ -369,10 +374,10 @@ class MetadataOperations:
         Raises StreamlogError: METADATA_*.
         """
         # Any command would do that the controllers confirm and that changes nothing.
-        executed = await self._execute_and_wait(
+        command_result = await self._execute_and_wait(
             RaiseClusterVersion(0, True, self._new_request_id())
         )
-        if self._view.state is None or self._view.metadata_offset < executed.metadata_offset:
+        if self._view.state is None or self._view.metadata_offset < command_result.metadata_offset:
             raise StreamlogError(Reason.METADATA_UNAVAILABLE, "this node's metadata is behind")
         return self._view.state
 

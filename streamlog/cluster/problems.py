@@ -84,12 +84,12 @@ def _describe_wrong_clock(clock: ClusterClock) -> str:
 
 
 def _describe_disputed_clock(clock: ClusterClock) -> str:
-    others = ", ".join(
+    peer_offsets_text = ", ".join(
         f"node {node_id} {_format_seconds(ahead_ms - clock.own_clock_ahead_ms)}"
         for node_id, ahead_ms in sorted(clock.peer_clocks_ahead_ms().items())
     )
     return (
-        f"too few clocks agree to tell which is right; ahead of this one by: {others}. Correct the"
+        f"too few clocks agree to tell which is right; ahead of this one by: {peer_offsets_text}. Correct the"
         " wrong clocks with NTP, or start the nodes that are down. Until then, this node deletes no"
         " records by age"
     )

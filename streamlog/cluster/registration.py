@@ -82,8 +82,8 @@ class NodeRegistrar:
 
     def is_partition_new_since_start(self, partition: Partition) -> bool:
         """Return whether the partition was created after this process caught up with the metadata."""
-        first = self._first_group_id_since_start
-        return first is not None and partition.group_id >= first
+        first_new_group_id = self._first_group_id_since_start
+        return first_new_group_id is not None and partition.group_id >= first_new_group_id
 
     @property
     def is_registration_applied(self) -> bool:
@@ -92,7 +92,9 @@ class NodeRegistrar:
 
     @property
     def _listeners(self) -> tuple[tuple[str, str], ...]:
-        return tuple((each.name, each.advertised) for each in self._settings.current.listeners)
+        return tuple(
+            (listener.name, listener.advertised) for listener in self._settings.current.listeners
+        )
 
     @property
     def _is_registration_incomplete(self) -> bool:
@@ -136,35 +138,42 @@ class NodeRegistrar:
 
         Raises StreamlogError if the leader refuses the node permanently.
         """
-        duplicates = 0
-        since_ms = self._clock.monotonic_ms()
+        duplicate_refusal_count = 0
+        started_at_ms = self._clock.monotonic_ms()
         while True:
             try:
-                executed = await self._forwarder.execute(self.build_command(cluster_id), TIMEOUT_MS)
+                command_result = await self._forwarder.execute(
+                    self.build_command(cluster_id), TIMEOUT_MS
+                )
                 self._problems.clear(Problem.CONTROLLERS_UNREACHABLE)
-                return executed
+                return command_result
             except StreamlogError as error:
-                if self._clock.monotonic_ms() - since_ms > TIMEOUT_MS:
+                if self._clock.monotonic_ms() - started_at_ms > TIMEOUT_MS:
                     self._problems.report(
                         Problem.CONTROLLERS_UNREACHABLE,
                         self._describe_unreachable_controllers(error),
                     )
-                duplicates += error.reason is Reason.IDENTITY_IN_USE
-                if error.reason in FATAL_REASONS or duplicates > DUPLICATE_REFUSALS_MAX:
+                duplicate_refusal_count += error.reason is Reason.IDENTITY_IN_USE
+                if (
+                    error.reason in FATAL_REASONS
+                    or duplicate_refusal_count > DUPLICATE_REFUSALS_MAX
+                ):
                     raise
                 _log.info("registration_postponed", extra={"reason": str(error)})
             await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
 
-    async def keep_registered(self, cluster_id: int, registered: CommandResult | None) -> None:
+    async def keep_registered(
+        self, cluster_id: int, earlier_registration: CommandResult | None
+    ) -> None:
         """Register this process, then watch for a later process that registers as the same node.
 
-        `registered` is the result of a registration that was already made, if there is one. Raises
+        `earlier_registration` is the result of a registration that was already made, if there is one. Raises
         StreamlogError if this process must stop.
         """
         while True:
-            executed = registered or await self.register(cluster_id)
-            registered = None
-            await self._view.wait_until_applied(executed.metadata_offset)
+            registration = earlier_registration or await self.register(cluster_id)
+            earlier_registration = None
+            await self._view.wait_until_applied(registration.metadata_offset)
             if not self.caught_up.is_set() and (state := self._view.state) is not None:
                 self._first_group_id_since_start = state.next_group_id
             self._view.has_caught_up = True
@@ -179,9 +188,13 @@ class NodeRegistrar:
                 await self._view.wait_for_change()
             if refusal is None:
                 continue
-            own = executed.node
-            other = self._registered_node
-            if own is None or other is None or own.registered_at_ms <= other.registered_at_ms:
+            own_node_entry = registration.node
+            current_node_entry = self._registered_node
+            if (
+                own_node_entry is None
+                or current_node_entry is None
+                or own_node_entry.registered_at_ms <= current_node_entry.registered_at_ms
+            ):
                 raise refusal
             # An earlier start's registration was committed late, so register this one again.
 

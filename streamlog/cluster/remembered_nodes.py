@@ -54,11 +54,11 @@ async def read_addresses_from_log(
 
     A damaged log is read only up to the damage.
     """
-    found: dict[NodeId, NodeAddressFromLog] = {}
-    at = max(begin, log.start.end)  # without a snapshot, `begin` may be below the start
-    while not log.needs_install and at < log.end.end:
+    addresses_by_node: dict[NodeId, NodeAddressFromLog] = {}
+    read_offset = max(begin, log.start.end)  # without a snapshot, `begin` may be below the start
+    while not log.needs_install and read_offset < log.end.end:
         try:
-            frames = await log.read(at, log.end.end, CHUNK_BYTES)
+            frames = await log.read(read_offset, log.end.end, CHUNK_BYTES)
             entries, _ = codec.split(log.creation, frames)
         except (LogCorrupt, OffsetOutOfRange):
             break  # The damage is already reported for repair, or an install replaced the log.
@@ -70,6 +70,8 @@ async def read_addresses_from_log(
             except UnreadableMetadata:
                 continue  # A newer release wrote it. Applying it will show if that is an error.
             if isinstance(record, NodeRegistered):
-                found[record.node_id] = NodeAddressFromLog(record.address, Position(offset + 1))
-        at = entries[-1].end
-    return found
+                addresses_by_node[record.node_id] = NodeAddressFromLog(
+                    record.address, Position(offset + 1)
+                )
+        read_offset = entries[-1].end
+    return addresses_by_node

@@ -101,72 +101,79 @@ class Repairer:
                 self._damage_reported.clear()
                 await self._damage_reported.wait()
                 pause_ms = RETRY_PAUSE_MS
-            copies = 0
-            for damaged in list(self._damage_reports.unrepaired.values()):
-                copies += await self._handle_damage(
-                    damaged, waited=pause_ms > SEGMENT_DELETION_WAIT_MS
+            install_count = 0
+            for damaged_range in list(self._damage_reports.unrepaired.values()):
+                install_count += await self._handle_damage(
+                    damaged_range, waited=pause_ms > SEGMENT_DELETION_WAIT_MS
                 )
             if self._damage_reports.unrepaired:
-                longest_ms = INSTALL_RETRY_PAUSE_MS_MAX if copies else RETRY_PAUSE_MS_MAX
-                await asyncio.sleep(min(pause_ms, longest_ms) / 1_000)
+                max_pause_ms = INSTALL_RETRY_PAUSE_MS_MAX if install_count else RETRY_PAUSE_MS_MAX
+                await asyncio.sleep(min(pause_ms, max_pause_ms) / 1_000)
                 pause_ms = min(2 * pause_ms, RETRY_PAUSE_MS_MAX)
 
-    async def _handle_damage(self, damaged: DamagedLogRange, *, waited: bool) -> bool:
+    async def _handle_damage(self, damaged_range: DamagedLogRange, *, waited: bool) -> bool:
         """Try to repair a damaged log range from other replicas, or else by installing a snapshot.
 
         Return whether a snapshot install is requested or in progress.
         """
-        group = self._group_host.groups.get(damaged.group_id)
+        group = self._group_host.groups.get(damaged_range.group_id)
         if group is None or group.log.needs_install:
             # Removed, or a snapshot install is on its way.
             self._damage_reports.clear_damage(
-                damaged.group_id, damaged.start, repaired=False, of_snapshot=damaged.of_snapshot
+                damaged_range.group_id,
+                damaged_range.start,
+                repaired=False,
+                of_snapshot=damaged_range.of_snapshot,
             )
             return False
         if group.is_installing:
             return True
-        if min(damaged.end, group.log.end.end) > group.commit_end:
+        if min(damaged_range.end, group.log.end.end) > group.commit_end:
             return False  # Only what is committed is the same everywhere.
         reason = "the snapshot or the history needs a copy of the log"
-        is_copied = damaged.of_snapshot
-        if not damaged.of_snapshot:
+        should_install_snapshot = damaged_range.of_snapshot
+        if not damaged_range.of_snapshot:
             try:
-                await self._repair_from_replicas(group, damaged)
+                await self._repair_from_replicas(group, damaged_range)
             except (ReplicationError, OSError, NoIntactCopy) as error:
-                deleted = isinstance(error, NoIntactCopy) and error.deleted
-                is_copied = deleted and _needs_snapshot_install(group, damaged, waited=waited)
+                was_range_deleted = isinstance(error, NoIntactCopy) and error.deleted
+                should_install_snapshot = was_range_deleted and _needs_snapshot_install(
+                    group, damaged_range, waited=waited
+                )
                 reason = str(error)
             else:
                 return False
-        if (damaged.of_snapshot or not waited) and group.request_snapshot(damaged.end):
+        if (damaged_range.of_snapshot or not waited) and group.request_snapshot(damaged_range.end):
             return False  # The snapshot replaces a damaged one, or frees the damaged segment.
         if len(group.membership.replicas()) == 1:
-            is_copied = False  # There is no other replica to copy.
-        if is_copied:
+            should_install_snapshot = False  # There is no other replica to copy.
+        if should_install_snapshot:
             await self._request_snapshot_install(group)
         _LOG.warning(
             "repair_postponed",
             extra={
-                "group": damaged.group_id,
-                **damaged.offsets,
+                "group": damaged_range.group_id,
+                **damaged_range.offsets,
                 "reason": reason,
             },
         )
-        return is_copied
+        return should_install_snapshot
 
-    async def _repair_from_replicas(self, group: ReplicatedGroup, damaged: DamagedLogRange) -> None:
+    async def _repair_from_replicas(
+        self, group: ReplicatedGroup, damaged_range: DamagedLogRange
+    ) -> None:
         log = cast("GroupLog", group.log)
         failures = []
-        deleted = False
+        was_range_deleted = False
         for source, fetch in self._repair_sources(group):
             try:
-                await log.repair(damaged.start, fetch)
+                await log.repair(damaged_range.start, fetch)
             except (CallFailed, StreamlogError, LogCorrupt, DecodeError) as error:
                 failures.append(f"{source}: {error}")
-                deleted = deleted or _is_range_deleted_error(error)
+                was_range_deleted = was_range_deleted or _is_range_deleted_error(error)
             else:
                 return
-        raise NoIntactCopy(failures, deleted=deleted)
+        raise NoIntactCopy(failures, deleted=was_range_deleted)
 
     async def _request_snapshot_install(self, group: ReplicatedGroup) -> None:
         if group.role is Role.LEADER:
@@ -180,11 +187,13 @@ class Repairer:
         still attempted, which finds out whether the range was deleted, and seals a damaged active segment
         so that the segment can be deleted.
         """
-        live = self._group_host.live_nodes()
-        nodes = dict.fromkeys(r.node_id for r in group.membership.replicas())
+        live_nodes = self._group_host.live_nodes()
+        nodes = dict.fromkeys(replica.node_id for replica in group.membership.replicas())
         nodes.pop(self._node_id, None)
-        order = sorted(nodes, key=lambda n: (n != group.leader, n not in live, n))
-        addresses = ((node_id, self._view.address_of(node_id)) for node_id in order)
+        ordered_nodes = sorted(
+            nodes, key=lambda node_id: (node_id != group.leader, node_id not in live_nodes, node_id)
+        )
+        addresses = ((node_id, self._view.address_of(node_id)) for node_id in ordered_nodes)
         sources: list[tuple[str, FetchCopy]] = [
             (f"node {node_id}", partial(self._fetch_range, node_id, address, group.creation))
             for node_id, address in addresses
@@ -211,13 +220,13 @@ async def _raise_no_intact_copy(start: Position, end: Position) -> FetchedEntrie
 
 
 def _needs_snapshot_install(
-    group: ReplicatedGroup, damaged: DamagedLogRange, *, waited: bool
+    group: ReplicatedGroup, damaged_range: DamagedLogRange, *, waited: bool
 ) -> bool:
     """Return whether only a snapshot install can fix a damaged range that other replicas have deleted."""
     orders = cast("GroupLog", group.log).orders
     if group.creation.freed_by_snapshots or (orders and orders[-1].defines_partition_start):
         return True
-    return damaged.start < group.start and (waited or group.start < damaged.end)
+    return damaged_range.start < group.start and (waited or group.start < damaged_range.end)
 
 
 def _is_range_deleted_error(error: Exception) -> bool:

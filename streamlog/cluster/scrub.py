@@ -84,46 +84,48 @@ class Scrubber:
             await self._scrub_snapshot(log)
         if log.orders:
             await self._scrub_history(log.records.history)
-        at = log.start.end
+        read_offset = log.start.end
         end = group.commit_end
-        while at < end:
+        while read_offset < end:
             began_ms = self._clock.monotonic_ms()
             try:
-                frames = await log.read_file(at, end, READ_BYTES)
+                frames = await log.read_file(read_offset, end, READ_BYTES)
             except (LogCorrupt, OffsetOutOfRange):
-                following = self._offset_after_failed_read(group, at)
-                if following is None:
+                resume_offset = self._offset_after_failed_read(group, read_offset)
+                if resume_offset is None:
                     raise
-                at = following
+                read_offset = resume_offset
                 continue
             if not frames:
                 return
             for _, header in iterate_frames(frames):
-                at = Position(header.raft_positions()[1])
+                read_offset = Position(header.raft_positions()[1])
             await self._throttle(len(frames), began_ms)
 
     async def _scrub_snapshot(self, log: ReplicaLog) -> None:
         began_ms = self._clock.monotonic_ms()
         try:
-            loaded = await log.load_snapshot()
+            snapshot = await log.load_snapshot()
         except LogCorrupt:
             return
-        if loaded is not None:
-            await self._throttle(len(loaded[1]), began_ms)
+        if snapshot is not None:
+            await self._throttle(len(snapshot[1]), began_ms)
 
     async def _scrub_history(self, history: ReplicaHistory) -> None:
         await history.scrub_manifest()
         for file in history.files:
-            at = file.info.base
-            while at < file.info.end and file in history.files:  # The cleaner may replace it.
+            read_offset = file.info.base
+            while (
+                read_offset < file.info.end and file in history.files
+            ):  # The cleaner may replace it.
                 began_ms = self._clock.monotonic_ms()
                 try:
                     with history.pin_files(file):
-                        frames = await file.read(at, READ_BYTES)
+                        frames = await file.read(read_offset, READ_BYTES)
                 except LogCorrupt:
                     return  # A copy will replace the whole history.
                 for _, header in iterate_frames(frames):
-                    at = Offset(header.end_offset)
+                    read_offset = Offset(header.end_offset)
                 await self._throttle(len(frames), began_ms)
 
     async def _throttle(self, size_bytes: int, began_ms: float) -> None:
@@ -133,16 +135,19 @@ class Scrubber:
         due_ms = 1_000 * size_bytes / self._bytes_per_second()
         await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
 
-    def _offset_after_failed_read(self, group: ReplicatedGroup, at: Position) -> Position | None:
+    def _offset_after_failed_read(
+        self, group: ReplicatedGroup, failed_offset: Position
+    ) -> Position | None:
         """Return the offset at which to resume after a failed read, or None if it is unknown.
 
-        That is the log's start if it has moved past `at`, or else the end of the damaged segment.
+        That is the log's start if it has moved past `failed_offset`, or else the end of the damaged segment.
         """
-        if at < group.log.start.end:
+        if failed_offset < group.log.start.end:
             return group.log.start.end
-        ends = [
-            damaged.end
-            for damaged in self._damage_reports.unrepaired.values()
-            if damaged.group_id == group.creation.group_id and damaged.start <= at < damaged.end
+        damage_ends = [
+            damaged_range.end
+            for damaged_range in self._damage_reports.unrepaired.values()
+            if damaged_range.group_id == group.creation.group_id
+            and damaged_range.start <= failed_offset < damaged_range.end
         ]
-        return ends[0] if ends else None
+        return damage_ends[0] if damage_ends else None

@@ -37,14 +37,16 @@ class TopicChanges:
         return dict(islice(self._recent_changes, self.change_count - seen_count))
 
     def record_changes(
-        self, records: Iterable[Record], before: MetadataState, after: MetadataState
+        self, records: Iterable[Record], old_state: MetadataState, new_state: MetadataState
     ) -> None:
         """Remember the topics that these metadata records changed.
 
-        `before` and `after` are the metadata before and after the records, and supply the topics' names.
+        `old_state` and `new_state` are the metadata before and after the records, and supply the topics' names.
         """
-        for topic_id in dict.fromkeys(each for one in records for each in topics_changed_by(one)):
-            topic = after.topics.get(topic_id) or before.topics.get(topic_id)
+        for topic_id in dict.fromkeys(
+            topic_id for record in records for topic_id in topics_changed_by(record)
+        ):
+            topic = new_state.topics.get(topic_id) or old_state.topics.get(topic_id)
             self._recent_changes.appendleft((topic_id, topic.name if topic else ""))
             self.change_count += 1
 

@@ -53,7 +53,7 @@ class NodeAddresses:
     def is_sole_founder(self, node_id: NodeId) -> bool:
         state = self._view.state
         founders = state.bootstrap_record.membership.voters if state else ()
-        return [each.node_id for each in founders] == [node_id]
+        return [founder.node_id for founder in founders] == [node_id]
 
     def nodes(self) -> Sequence[NodeId]:
         return self._view.other_nodes()
@@ -146,8 +146,8 @@ class ClusterView:
         Only a node that has not caught up since its start uses it. If all nodes have changed addresses,
         none can register its new one until a majority of the controllers have found each other.
         """
-        configured = None if self.has_caught_up else self._configured_addresses.get(node_id)
-        return None if configured == self.address_of(node_id) else configured
+        configured_address = None if self.has_caught_up else self._configured_addresses.get(node_id)
+        return None if configured_address == self.address_of(node_id) else configured_address
 
     def has_registered(self, node_id: NodeId) -> bool:
         """Return whether the node's address is known from its registration, not just from settings."""
@@ -163,8 +163,8 @@ class ClusterView:
 
     def host_count(self) -> int:
         """Return the number of hosts of all known nodes. An unregistered node counts as one."""
-        sharing = len(self.nodes()) - host_count(self.nodes())
-        return len(self._other_node_ids) + 1 - sharing
+        shared_host_node_count = len(self.nodes()) - host_count(self.nodes())
+        return len(self._other_node_ids) + 1 - shared_host_node_count
 
     def purpose_of(self, topic: Topic) -> str:
         """Return the topic's setting `purpose`: general use, or storing a queue or a stream."""
@@ -212,9 +212,15 @@ class ClusterView:
         """Return those of the Raft group ids whose topics were deleted. This scans all partitions."""
         if (state := self._state) is None:
             return []
-        existing = {each.group_id for topic in state.topics.values() for each in topic.partitions}
-        existing.add(METADATA_GROUP)
-        return [each for each in group_ids if each < state.next_group_id and each not in existing]
+        existing_group_ids = {
+            partition.group_id for topic in state.topics.values() for partition in topic.partitions
+        }
+        existing_group_ids.add(METADATA_GROUP)
+        return [
+            group_id
+            for group_id in group_ids
+            if group_id < state.next_group_id and group_id not in existing_group_ids
+        ]
 
     async def wait_for_change(self) -> None:
         """Wait for the next change of the metadata. Callers check their condition in a loop."""
@@ -272,14 +278,14 @@ class ClusterView:
             vars(self).pop("policy", None)
             for watcher in self._access_policy_watchers:
                 watcher()
-        if deleted := [name for each in records or () for name in users_deleted_by(each)]:
+        if deleted_users := [name for record in records or () for name in users_deleted_by(record)]:
             for user_watcher in self._user_deletion_watchers:
-                user_watcher(deleted)
+                user_watcher(deleted_users)
         if self._drop_applied_addresses() or nodes_changed:
             self._refresh_other_nodes()
-        waiting = self._change_waiters
+        waiters = self._change_waiters
         self._change_waiters = {}
-        for waiter in waiting:
+        for waiter in waiters:
             if not waiter.done():
                 waiter.set_result(None)
 
@@ -288,29 +294,29 @@ class ClusterView:
 
         Return whether any address was forgotten.
         """
-        known = [
-            n
-            for n, at in self._addresses_from_unapplied_log.items()
-            if at.applied_at_offset <= self._metadata_offset
+        applied_node_ids = [
+            node_id
+            for node_id, logged_address in self._addresses_from_unapplied_log.items()
+            if logged_address.applied_at_offset <= self._metadata_offset
         ]
-        for node_id in known:
+        for node_id in applied_node_ids:
             del self._addresses_from_unapplied_log[node_id]
-        return bool(known)
+        return bool(applied_node_ids)
 
     def _refresh_other_nodes(self) -> None:
-        registered = () if self._state is None else tuple(self._state.nodes)
-        removed = frozenset() if self._state is None else self._state.removed_nodes
-        every = (
-            {*registered, *self._addresses_from_unapplied_log, *self._configured_addresses}
+        registered_nodes = () if self._state is None else tuple(self._state.nodes)
+        removed_nodes = frozenset() if self._state is None else self._state.removed_nodes
+        other_nodes = (
+            {*registered_nodes, *self._addresses_from_unapplied_log, *self._configured_addresses}
             - {self._node_id}
-            - removed
+            - removed_nodes
         )
-        self._other_node_ids = tuple(sorted(every))
+        self._other_node_ids = tuple(sorted(other_nodes))
 
 
-def require_cluster_version(view: ClusterView, what: str, needed: int) -> None:
-    """Raise UNSUPPORTED_VERSION unless the cluster has version `needed`. `what` names the feature."""
-    if (version := view.state.cluster_version if view.state else 0) < needed:
+def require_cluster_version(view: ClusterView, feature: str, required_version: int) -> None:
+    """Raise UNSUPPORTED_VERSION unless the cluster has `required_version`. `feature` names the feature."""
+    if (version := view.state.cluster_version if view.state else 0) < required_version:
         raise StreamlogError(
-            Reason.UNSUPPORTED_VERSION, version_needed_message(what, needed, version)
+            Reason.UNSUPPORTED_VERSION, version_needed_message(feature, required_version, version)
         )

@@ -103,7 +103,7 @@ class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
 
     @abstractmethod
     def update_leader_state(
-        self, leading: LeadingT, records: Sequence[RecordT], state: StateT
+        self, leader_state: LeadingT, records: Sequence[RecordT], state: StateT
     ) -> None:
         """Update the leader state for newly committed records, which produced `state`."""
 
@@ -228,12 +228,13 @@ class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
             break
         if self._leader_state is not None or not self._leads_in(term):
             return
-        lead = self._leader_state = self.create_leader_state()
+        leader_state = self._leader_state = self.create_leader_state()
         self._leader_term = term
-        started = [
-            self._tasks.start(duty, "duty of a coordinator") for duty in lead.background_tasks()
+        started_tasks = [
+            self._tasks.start(duty, "duty of a coordinator")
+            for duty in leader_state.background_tasks()
         ]
-        self._leader_tasks = [task for task in started if task is not None]
+        self._leader_tasks = [task for task in started_tasks if task is not None]
 
     def _leads_in(self, term: Term) -> bool:
         return self.group.role is Role.LEADER and self.group.term == term

@@ -73,10 +73,10 @@ class CoordinatorSet(ABC, Generic[CoordinatorT]):
 
     def coordinator_on(self, partition: LocalPartition) -> CoordinatorT:
         """Return the coordinator that runs on a local replica. Raises LEADER_NOT_AVAILABLE."""
-        found = self.coordinator(partition.creation.group_id)
-        if found is None or found.group is not partition.group:
+        coordinator = self.coordinator(partition.creation.group_id)
+        if coordinator is None or coordinator.group is not partition.group:
             raise leader_unavailable_error("the coordinator is being started")
-        return found
+        return coordinator
 
     def coordinators(self) -> list[CoordinatorT]:
         """Return all coordinators on this node, sorted by Raft group id."""
@@ -87,20 +87,20 @@ class CoordinatorSet(ABC, Generic[CoordinatorT]):
             await self._replicas_changed.wait()
             self._replicas_changed.clear()
             topic = self.topic.known_topic
-            held = {
+            local_groups = {
                 partition.group_id: group
                 for partition in (topic.partitions if topic is not None else ())
                 if (group := self._group_host.groups.get(partition.group_id)) is not None
             }
             for group_id, coordinator in list(self._coordinators.items()):
-                if held.get(group_id) is not coordinator.group:
+                if local_groups.get(group_id) is not coordinator.group:
                     await self._stop_coordinator(group_id)
-            for group_id, group in held.items():
+            for group_id, group in local_groups.items():
                 if group_id not in self._coordinators:
-                    made = self._coordinators[group_id] = self.create_coordinator(group)
+                    new_coordinator = self._coordinators[group_id] = self.create_coordinator(group)
                     # Start concurrently, because one may wait long for a copy of its log.
                     self._starting[group_id] = self._tasks.start(
-                        self._start_coordinator(made), "start of a coordinator"
+                        self._start_coordinator(new_coordinator), "start of a coordinator"
                     )
 
     async def _start_coordinator(self, coordinator: CoordinatorT) -> None:

@@ -66,21 +66,21 @@ class CoordinatorForwarder(Generic[CoordinatorT]):
 
     async def _call_coordinator(
         self,
-        to: PartitionId,
+        partition_id: PartitionId,
         method: str,
         request: Message,
-        answer: type[ResponseT],
+        response_type: type[ResponseT],
         owner: Owner | None = None,
     ) -> ResponseT:
         """Call a coordinator, and retry while its partition has no leader."""
         for _ in range(ATTEMPTS_MAX):
             try:
-                return await self._calls.call(to, method, request, answer, owner)
+                return await self._calls.call(partition_id, method, request, response_type, owner)
             except StreamlogError as error:
                 if error.reason is not Reason.LEADER_NOT_AVAILABLE:
                     raise
             await asyncio.sleep(RETRY_S)
-        return await self._calls.call(to, method, request, answer, owner)
+        return await self._calls.call(partition_id, method, request, response_type, owner)
 
     def _local_coordinator(self, partition: LocalPartition) -> CoordinatorT:
         return self._coordinators.coordinator_on(partition)

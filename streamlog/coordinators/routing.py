@@ -82,18 +82,18 @@ class CoordinatorRouting(CallerBoundService, Generic[CoordinatorT]):
 
     async def call(self, key: str, work: Callable[[CoordinatorT], Awaitable[AnswerT]]) -> AnswerT:
         """Run `work` on the key's coordinator. Raises StreamlogError."""
-        found = await self.find_coordinator(key)
+        located_coordinator = await self.find_coordinator(key)
         try:
-            return await work(found.coordinator)
+            return await work(located_coordinator.coordinator)
         except Exception as error:
-            raise self.translate_error(found, error) from error
+            raise self.translate_error(located_coordinator, error) from error
 
     def translate_error(
-        self, found: LocatedCoordinator[CoordinatorT], error: Exception
+        self, located_coordinator: LocatedCoordinator[CoordinatorT], error: Exception
     ) -> StreamlogError:
         """Translate a coordinator's exception into the error that its client receives."""
         if isinstance(error, ReplicationError):
             return self._partitions.for_listener(self.listener).to_client_error(
-                found.partition, error
+                located_coordinator.partition, error
             )
         return to_streamlog_error(error)

@@ -83,13 +83,13 @@ class SieveCodec(Protocol):
         bytes_max: int,
         rules: CompiledRules,
         bounds: tuple[int, int, int, int],
-        merged: tuple[int, int, int, int, bool],
+        pending_batch: tuple[int, int, int, int, bool],
         /,
     ) -> tuple[list[RewritePiece], int, int | None, int, int] | None:
         """Work out how `Rewriter.feed` would filter and merge these frames, without changing anything.
 
         `bounds` has MERGED_BYTES, BATCH_OFFSETS_MAX, and the base offset and term of the next output
-        frame. `merged` has the record count, size, schema id, first timestamp and append-time flag of
+        frame. `pending_batch` has the record count, size, schema id, first timestamp and append-time flag of
         the batch that is being built. The result has a list of `RewritePiece`, the number of removed
         records, the offset of the first surviving tombstone, and the end and the term of the last
         frame.

@@ -133,9 +133,9 @@ def parse_password_file(content: bytes) -> str:
     """
     # One line of UTF-8 is taken exactly, even if it looks like another encoding or holds a `\r`.
     with suppress(UnicodeDecodeError):
-        exact = content.decode("utf-8-sig").rstrip("\r\n")
-        if exact and "\n" not in exact:
-            return exact
+        verbatim_text = content.decode("utf-8-sig").rstrip("\r\n")
+        if verbatim_text and "\n" not in verbatim_text:
+            return verbatim_text
     lines = [line for line in decode_text(content).split("\n") if line.strip()]
     if not lines:
         raise UnusableFile("is empty; it must have one line, with the password")
@@ -153,14 +153,14 @@ def password_warning(password: str) -> str:
     if "\0" in password:
         return "seems to be UTF-16 without a byte-order mark; save it as UTF-8"
     if password != password.strip():
-        found = "a space or tab at the start or end of its line"
+        suspicious_part = "a space or tab at the start or end of its line"
     elif password[0] in QUOTES and password[-1] in QUOTES:
-        found = "quotes around its line"
+        suspicious_part = "quotes around its line"
     elif any(unicodedata.category(character) in {"Cc", "Cf"} for character in password):
-        found = "an invisible character"
+        suspicious_part = "an invisible character"
     else:
         return ""
-    return f"has {found}, and that counts as part of the password"
+    return f"has {suspicious_part}, and that counts as part of the password"
 
 
 def parse_token_file(content: bytes) -> str:

@@ -48,12 +48,12 @@ def read_toml(path: Path) -> dict[str, Any]:
         raise UnusableFile(f"is not TOML: {error}{_advice_for_error(str(error), text)}") from error
 
 
-def _repair_quotes_or_space(piece: re.Match[str]) -> str:
-    if piece["double"] is not None:
-        return f'"{piece["double"]}"'
-    if piece["single"] is not None:
-        return f"'{piece['single']}'"
-    return piece["kept"] or " "
+def _repair_quotes_or_space(match: re.Match[str]) -> str:
+    if match["double"] is not None:
+        return f'"{match["double"]}"'
+    if match["single"] is not None:
+        return f"'{match['single']}'"
+    return match["kept"] or " "
 
 
 def _advice_for_error(message: str, text: str) -> str:

@@ -37,13 +37,15 @@ class GatewayLog:
 
         `source` is the address, user or topic that caused it.
         """
-        sources = self._repeat_counts.setdefault(event, {})
-        if source not in sources and len(sources) >= SOURCES_MAX:
-            sources.setdefault("", Counter())[()] += 1
+        counts_by_source = self._repeat_counts.setdefault(event, {})
+        if source not in counts_by_source and len(counts_by_source) >= SOURCES_MAX:
+            counts_by_source.setdefault("", Counter())[()] += 1
             return
-        counts = sources.setdefault(source, Counter())
+        counts = counts_by_source.setdefault(source, Counter())
         fields = tuple(
-            (k, redact_and_truncate(v, TEXT_CHARACTERS_MAX)) for k, v in values.items() if v
+            (name, redact_and_truncate(value, TEXT_CHARACTERS_MAX))
+            for name, value in values.items()
+            if value
         )
         if fields in counts:
             counts[fields] += 1
@@ -55,10 +57,14 @@ class GatewayLog:
 
     def flush(self) -> None:
         """Log how often each warning was repeated since the last flush, and reset the counts."""
-        repeats = self._repeat_counts
+        repeat_counts = self._repeat_counts
         self._repeat_counts = {}
-        for event, sources in repeats.items():
-            for fields, count in (pair for each in sources.values() for pair in each.items()):
+        for event, counts_by_source in repeat_counts.items():
+            for fields, count in (
+                fields_and_count
+                for source_counts in counts_by_source.values()
+                for fields_and_count in source_counts.items()
+            ):
                 if count:
                     _write_event(event, fields, repeated=count)
 
@@ -71,6 +77,8 @@ class GatewayLog:
                 self.flush()
 
 
-def _write_event(event: str, fields: _Fields, **more: int) -> None:
+def _write_event(event: str, fields: _Fields, **extra_fields: int) -> None:
     time = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    print(json.dumps({"time": time, "event": event, **dict(fields), **more}), file=sys.stderr)
+    print(
+        json.dumps({"time": time, "event": event, **dict(fields), **extra_fields}), file=sys.stderr
+    )

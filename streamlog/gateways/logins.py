@@ -68,9 +68,9 @@ class LoginCache(Generic[ClientT]):
         try:
             self._logins.setdefault(key, login)  # Another request may have logged in meanwhile.
             if len(self._logins) > CLIENTS_MAX:
-                oldest = self._logins.pop(next(iter(self._logins)))
-                if not oldest.active_requests:
-                    await oldest.close()
+                evicted_login = self._logins.pop(next(iter(self._logins)))
+                if not evicted_login.active_requests:
+                    await evicted_login.close()
             yield login
         except ClientError as error:
             if is_refused_login(error) and self._logins.get(key) is login:

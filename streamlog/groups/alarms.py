@@ -30,32 +30,34 @@ class GroupAlarms:
     def update(self, survey: GroupSurvey) -> None:
         """Log the alarms that have begun or ended since the previous survey."""
         self._log_ended_alarms(survey)
-        room = ALARMS_PER_ROUND_MAX
-        for (group, member_id), for_ms in survey.stalled.items():
-            if room and (group, member_id) not in self._stalled_members:
-                room -= 1
+        remaining_alarm_count = ALARMS_PER_ROUND_MAX
+        for (group, member_id), idle_ms in survey.stalled.items():
+            if remaining_alarm_count and (group, member_id) not in self._stalled_members:
+                remaining_alarm_count -= 1
                 self._stalled_members[group, member_id] = None
                 _log.warning(
                     "group_member_stalled",
-                    extra={"group": group, "member_id": member_id, "idle_ms": int(for_ms)},
+                    extra={"group": group, "member_id": member_id, "idle_ms": int(idle_ms)},
                 )
         for group, partitions in survey.unowned.items():
-            if room and group not in self._groups_with_unowned_partitions:
-                room -= 1
+            if remaining_alarm_count and group not in self._groups_with_unowned_partitions:
+                remaining_alarm_count -= 1
                 self._groups_with_unowned_partitions[group] = None
                 self._log_unowned_partitions(group, partitions)
 
     def _log_unowned_partitions(
         self, group: GroupName, partitions: Mapping[TopicPartition, float]
     ) -> None:
-        longest = max(partitions, key=lambda each: (partitions[each], each))
+        longest_unowned_partition = max(
+            partitions, key=lambda partition: (partitions[partition], partition)
+        )
         _log.warning(
             "group_partitions_unowned",
             extra={
                 "group": group,
                 "partitions": len(partitions),
-                "longest": self._partition_name_of(longest),
-                "unowned_ms": int(partitions[longest]),
+                "longest": self._partition_name_of(longest_unowned_partition),
+                "unowned_ms": int(partitions[longest_unowned_partition]),
             },
         )
 

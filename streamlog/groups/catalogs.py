@@ -14,9 +14,9 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.internal_topics import is_internal
 
 
-def have_same_topics(one: TopicCatalog, other: TopicCatalog) -> bool:
+def have_same_topics(catalog: TopicCatalog, other_catalog: TopicCatalog) -> bool:
     """Return whether the catalogs have the same topics, whatever their versions."""
-    return one.by_name is other.by_name
+    return catalog.by_name is other_catalog.by_name
 
 
 def _to_topic_view(topic: Topic | None) -> TopicView | None:
@@ -49,9 +49,13 @@ class TopicCatalogCache:
             return self._catalog
         next_serial = PartitionSerial(state.next_group_id)
         if self._seen_change_count != (changes := self._view.topic_changes).change_count:
-            changed = changes.changed_since(self._seen_change_count)
+            changed_topic_ids = changes.changed_since(self._seen_change_count)
             self._seen_change_count = changes.change_count
-            topic_ids = {*self._catalog.by_id, *state.topics} if changed is None else changed
+            topic_ids = (
+                {*self._catalog.by_id, *state.topics}
+                if changed_topic_ids is None
+                else changed_topic_ids
+            )
             self._catalog = self._with_topics_updated(state.topics, map(TopicId, sorted(topic_ids)))
         if (self._catalog.version, self._catalog.next_serial) != (version, next_serial):
             self._catalog = replace(self._catalog, version=version, next_serial=next_serial)
@@ -66,14 +70,18 @@ class TopicCatalogCache:
         gives up its name before a newer topic takes it.
         """
         catalog = self._catalog
-        views = {each: _to_topic_view(topics.get(each)) for each in topic_ids}
-        changed = {each: view for each, view in views.items() if view != catalog.by_id.get(each)}
-        if not changed:
+        views = {topic_id: _to_topic_view(topics.get(topic_id)) for topic_id in topic_ids}
+        changed_views = {
+            topic_id: view
+            for topic_id, view in views.items()
+            if view != catalog.by_id.get(topic_id)
+        }
+        if not changed_views:
             return catalog
         by_name = dict(catalog.by_name)
         by_id = dict(catalog.by_id)
         serials = dict(catalog.serials)
-        for topic_id, view in changed.items():
+        for topic_id, view in changed_views.items():
             if view is None:
                 del by_name[by_id.pop(topic_id).name], serials[topic_id]
             else:
@@ -81,8 +89,8 @@ class TopicCatalogCache:
                 serials[topic_id] = _partition_creation_serials(topics[topic_id])
         return TopicCatalog(0, by_name, by_id, serials)
 
-    async def wait_for_change(self, since: TopicCatalog) -> TopicCatalog:
-        """Wait until the topics differ from those of `since`, and return the new catalog."""
-        while have_same_topics(catalog := self.current(), since):
+    async def wait_for_change(self, old_catalog: TopicCatalog) -> TopicCatalog:
+        """Wait until the topics differ from those of `old_catalog`, and return the new catalog."""
+        while have_same_topics(catalog := self.current(), old_catalog):
             await self._view.wait_for_change()
         return catalog

@@ -26,13 +26,13 @@ async def join(coordinator: GroupCoordinator, command: ClassicJoin) -> tuple[Gro
     """
     caller = ClassicCaller(command.group, command.member.member_id, command.member.instance_id)
     _renew_session(coordinator, caller)
-    removed = cast("MemberNotifications", await coordinator.execute(command)).removed
+    removed_member_ids = cast("MemberNotifications", await coordinator.execute(command)).removed
     coordinator.refresh_topics_if_changed(command.group, command.catalog)
     while True:
         member = require_classic_member(coordinator.state, caller)
         group = coordinator.state.groups[command.group]
         if classic_phase(group) is not ClassicPhase.JOINING:
-            return group, removed[0] if removed else NO_MEMBER
+            return group, removed_member_ids[0] if removed_member_ids else NO_MEMBER
         if member.awaited:  # Its generation ended before it was notified.
             await coordinator.execute(replace(command, is_new=False))
         else:

@@ -124,7 +124,7 @@ def group_details_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
 
     The caller must add whether each member is connected, and which node is the coordinator.
     """
-    counts = (
+    listing_fields = (
         len(group.members),
         group.epoch,
         group.assignor,
@@ -132,19 +132,19 @@ def group_details_to_proto(group: GroupDetails) -> pb.DescribeGroupResponse:
         group.protocol_type,
     )
     return pb.DescribeGroupResponse(
-        summary=group_listing_to_proto(GroupListing(group.name, group.phase, *counts)),
+        summary=group_listing_to_proto(GroupListing(group.name, group.phase, *listing_fields)),
         members=[member_description_to_proto(member) for member in group.members],
         offsets=_offsets_for_description(group.commits[:DESCRIBED_OFFSETS_MAX]),
         unowned=partitions_to_proto(group.unowned),
         rebalances=[
             pb.GroupRebalance(
-                group_epoch=each.epoch,
-                cause=each.cause.name.lower(),
-                at_ms=each.at_ms,
-                member_id=each.member_id,
-                detail=each.detail,
+                group_epoch=rebalance.epoch,
+                cause=rebalance.cause.name.lower(),
+                at_ms=rebalance.at_ms,
+                member_id=rebalance.member_id,
+                detail=rebalance.detail,
             )
-            for each in group.rebalances
+            for rebalance in group.rebalances
         ],
         empty_since_ms=group.empty_since_ms,
     )
@@ -157,17 +157,17 @@ def _offsets_for_description(
 
     Their metadata strings are included only up to a total of DESCRIBED_METADATA_BYTES_MAX.
     """
-    left = DESCRIBED_METADATA_BYTES_MAX
-    found = []
+    remaining_bytes = DESCRIBED_METADATA_BYTES_MAX
+    group_offsets = []
     for partition, commit in commits:
-        left -= len(commit.metadata.encode())
-        found.append(offset_to_proto(partition, commit, metadata=left >= 0))
-    return found
+        remaining_bytes -= len(commit.metadata.encode())
+        group_offsets.append(offset_to_proto(partition, commit, metadata=remaining_bytes >= 0))
+    return group_offsets
 
 
 def topic_ids_of(group: GroupDetails) -> list[int]:
     """Return the sorted ids of the topics that a group subscribes to or has committed offsets for."""
-    named = {view.topic_id: None for view in group.topics}
+    topic_ids = {view.topic_id: None for view in group.topics}
     for partition, _ in group.commits:
-        named[partition.topic_id] = None
-    return sorted(named)
+        topic_ids[partition.topic_id] = None
+    return sorted(topic_ids)

@@ -172,12 +172,14 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         return answer
 
     async def acknowledge_revocation(
-        self, session: MemberSession, epoch: Epoch, revoked: Sequence[TopicPartition]
+        self, session: MemberSession, epoch: Epoch, revoked_partitions: Sequence[TopicPartition]
     ) -> None:
-        """Record that the member has released `revoked`, and send it its new assignment."""
+        """Record that the member has released `revoked_partitions`, and send it its new assignment."""
         self._leader_state_for_session(session).record_contact(session)
         await self._execute(
-            AcknowledgeRevocation(session.group, session.member_id, epoch, tuple(revoked))
+            AcknowledgeRevocation(
+                session.group, session.member_id, epoch, tuple(revoked_partitions)
+            )
         )
         session.mark_assignment_due()
 
@@ -206,27 +208,29 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         A newly assigned partition comes with its committed offset. It is therefore left out while an
         open transaction may still change that offset.
         """
-        found = queries.current_assignment(self.state, session.group, session.member_id)
+        assignment = queries.current_assignment(self.state, session.group, session.member_id)
         group = self.state.groups[session.group]
-        if unstable := group.partitions_in_open_transactions():
-            ready = tuple(
+        if unstable_partitions := group.partitions_in_open_transactions():
+            ready_grants = tuple(
                 grant
-                for grant in found.assigned
-                if grant.partition not in unstable
+                for grant in assignment.assigned
+                if grant.partition not in unstable_partitions
                 or (*grant.partition, grant.epoch) in session.grants
             )
-            if len(ready) < len(found.assigned) and self._leader_state is not None:
+            if len(ready_grants) < len(assignment.assigned) and self._leader_state is not None:
                 self._leader_state.sessions_blocked_by_transactions.setdefault(session.group, {})[
                     session
                 ] = None
-            found = replace(found, assigned=ready)
-        session.grants = {(*grant.partition, grant.epoch) for grant in found.assigned}
-        return found, group.members[session.member_id].info
+            assignment = replace(assignment, assigned=ready_grants)
+        session.grants = {(*grant.partition, grant.epoch) for grant in assignment.assigned}
+        return assignment, group.members[session.member_id].info
 
     def topic_names(self, name: GroupName) -> dict[int, str]:
         """Return the names of the topics that the group reads, by id."""
         group = self.state.groups.get(name)
-        return {} if group is None else {v.topic_id: v.name for v in group.topics.values()}
+        return (
+            {} if group is None else {topic.topic_id: topic.name for topic in group.topics.values()}
+        )
 
     # Calls from non-members.
 
@@ -329,12 +333,12 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
         The second number is 0 while the member owns no partition. Both are 0 for an unknown member.
         """
-        found = (
+        inactivity = (
             self._leader_state.inactivity_of(name, member_id)
             if self._leader_state is not None
             else None
         )
-        return found or MemberInactivity(0.0, 0.0)
+        return inactivity or MemberInactivity(0.0, 0.0)
 
     def records_in_progress(
         self, name: GroupName, member_id: MemberId
@@ -347,10 +351,10 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         )
 
     def report_records_in_progress(
-        self, session: MemberSession, held: Iterable[InProgressOffsetRange]
+        self, session: MemberSession, in_progress_ranges: Iterable[InProgressOffsetRange]
     ) -> None:
         """Store the offset ranges that the member's heartbeat reports as being worked on."""
-        session.records_in_progress.report(held, self._clock.monotonic_ms())
+        session.records_in_progress.report(in_progress_ranges, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:
         """Return the group's stalled members, unowned partitions and missing topics.
@@ -383,12 +387,12 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         """Delete the offsets of groups that have been empty for `retention_ms`."""
         if self._leader_state is None:
             return
-        due = [
+        expired_groups = [
             name
             for name, group in self.state.groups.items()
             if not group.members and now_ms - group.empty_since_ms >= retention_ms
         ]
-        for name in sorted(due):
+        for name in sorted(expired_groups):
             try:
                 await self._execute(ExpireOffsets(name, retention_ms, now_ms))
             except GroupError:
@@ -425,14 +429,16 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         )
 
     def update_leader_state(
-        self, leading: GroupLeaderState, records: Sequence[Record], state: CoordinatorState
+        self, leader_state: GroupLeaderState, records: Sequence[Record], state: CoordinatorState
     ) -> None:
-        leading.on_groups_changed(dict.fromkeys(record.group for record in records), state)
-        leading.classic_waiters.wake_for_records(records)
-        if leading.sessions_blocked_by_transactions:
+        leader_state.on_groups_changed(dict.fromkeys(record.group for record in records), state)
+        leader_state.classic_waiters.wake_for_records(records)
+        if leader_state.sessions_blocked_by_transactions:
             for record in records:
                 if isinstance(record, StagingEnded | OffsetsStaged):  # Either may release offsets.
-                    for session in leading.sessions_blocked_by_transactions.pop(record.group, ()):
+                    for session in leader_state.sessions_blocked_by_transactions.pop(
+                        record.group, ()
+                    ):
                         session.mark_assignment_due()
         self._counters.count_applied_records(records)
 
@@ -455,9 +461,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     async def _commit_batch(self, commits: tuple[MemberCommit, ...]) -> BatchedCommitsResult:
         command = BatchedCommits(commits, self._topic_catalog_cache.current())
-        decided = cast("BatchedCommitsResult", await self.execute(command))
-        self._counters.count_merged_commits(decided)
-        return decided
+        batch_result = cast("BatchedCommitsResult", await self.execute(command))
+        self._counters.count_merged_commits(batch_result)
+        return batch_result
 
     def refresh_topics_if_changed(self, name: GroupName, catalog: TopicCatalog) -> None:
         """Schedule an update of the group's topics if the cluster's topics now differ from `catalog`.

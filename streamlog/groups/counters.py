@@ -26,10 +26,10 @@ class GroupCounters:
             elif isinstance(record, EpochBumped):
                 self.rebalances[record.cause] += 1
 
-    def count_merged_commits(self, decided: BatchedCommitsResult) -> None:
+    def count_merged_commits(self, batch_result: BatchedCommitsResult) -> None:
         """Count the offset commits that batching merged into the log record of another commit.
 
         `count_applied_records` sees only the merged record.
         """
-        self.commits += decided.merged_commits
-        self.committed_offsets += decided.merged_offsets
+        self.commits += batch_result.merged_commits
+        self.committed_offsets += batch_result.merged_offsets

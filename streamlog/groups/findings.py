@@ -55,14 +55,14 @@ def find_group_problems(
 
 
 def _iterate_group_problems(
-    group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
+    group: Group, deadlines: MemberDeadlines, now_ms: float, thresholds: AlarmThresholds
 ) -> Iterator[Finding]:
-    known = {view.name: None for view in group.topics.values()}
+    existing_topics = {view.name: None for view in group.topics.values()}
     for member in group.members_in_join_order():
         member_id = member.info.member_id
         inactivity = deadlines.inactivity_of(group.name, member_id, now_ms)
         idle_ms = inactivity.idle_ms if inactivity is not None else 0.0
-        if member.owned and bounds.no_progress_ms and idle_ms >= bounds.no_progress_ms:
+        if member.owned and thresholds.no_progress_ms and idle_ms >= thresholds.no_progress_ms:
             yield Finding(
                 NO_PROGRESS,
                 int(idle_ms),
@@ -70,21 +70,21 @@ def _iterate_group_problems(
                 detail=f"owns {len(member.owned)} partitions and has made no progress",
             )
         for topic in member.info.subscription.topics:
-            if topic not in known:
+            if topic not in existing_topics:
                 yield Finding(
                     TOPIC_MISSING,
                     member_id=member_id,
                     detail=f"subscribes to {topic}, which does not exist",
                 )
-    if not bounds.unowned_ms:
+    if not thresholds.unowned_ms:
         return
-    for partition, for_ms in deadlines.unowned_durations_ms(group.name, now_ms).items():
-        if for_ms >= bounds.unowned_ms:
+    for partition, unowned_ms in deadlines.unowned_durations_ms(group.name, now_ms).items():
+        if unowned_ms >= thresholds.unowned_ms:
             view = group.topics.get(partition.topic_id)
             name = view.name if view is not None else f"topic {partition.topic_id}"
             yield Finding(
                 PARTITION_UNOWNED,
-                int(for_ms),
+                int(unowned_ms),
                 partition=partition,
                 detail=f"{name}/{partition.partition} is subscribed to but has no owner",
             )

@@ -30,14 +30,14 @@ class InProgressRecordsTracker:
         self._first_reported_ms: dict[InProgressOffsetRange, float] = {}
         self._last_report_ms = 0.0
 
-    def report(self, held: Iterable[InProgressOffsetRange], now_ms: float) -> None:
+    def report(self, in_progress_ranges: Iterable[InProgressOffsetRange], now_ms: float) -> None:
         """Store the offset ranges that the member now reports as in progress, dropping the others.
 
         A range that was also in the previous report keeps its age.
         """
         self._first_reported_ms = {
-            each: self._first_reported_ms.get(each, now_ms)
-            for each in islice(held, HELD_RANGES_MAX)
+            offset_range: self._first_reported_ms.get(offset_range, now_ms)
+            for offset_range in islice(in_progress_ranges, HELD_RANGES_MAX)
         }
         self._last_report_ms = now_ms
 
@@ -48,6 +48,6 @@ class InProgressRecordsTracker:
         moved on to another record.
         """
         return {
-            each: int(self._last_report_ms - at_ms)
-            for each, at_ms in self._first_reported_ms.items()
+            offset_range: int(self._last_report_ms - first_reported_ms)
+            for offset_range, first_reported_ms in self._first_reported_ms.items()
         }

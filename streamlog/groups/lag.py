@@ -53,53 +53,53 @@ class GroupLagReader:
 
         An offset is left out if its partition's leader does not answer.
         """
-        by_node: dict[NodeId, list[PartitionOffsetKey]] = {}
-        seen: dict[PartitionOffsetKey, None] = {}
+        keys_by_leader: dict[NodeId, list[PartitionOffsetKey]] = {}
+        seen_keys: dict[PartitionOffsetKey, None] = {}
         for count, position in enumerate(positions, start=1):
             if count % POSITIONS_PER_YIELD == 0:
                 await asyncio.sleep(0)
-            place = (*position.partition, position.offset)
-            if place not in seen:
-                seen[place] = None
+            offset_key = (*position.partition, position.offset)
+            if offset_key not in seen_keys:
+                seen_keys[offset_key] = None
                 leader = self._calls.leader_of(position.partition)
                 if leader is not None:
-                    by_node.setdefault(leader, []).append(place)
-        found: dict[PartitionOffsetKey, UnreadBacklog] = {}
+                    keys_by_leader.setdefault(leader, []).append(offset_key)
+        backlogs_by_key: dict[PartitionOffsetKey, UnreadBacklog] = {}
         await gather_bounded(
             [
-                partial(self._query_leader, node_id, places, found)
-                for node_id, places in by_node.items()
+                partial(self._query_leader, node_id, offset_keys, backlogs_by_key)
+                for node_id, offset_keys in keys_by_leader.items()
             ],
             CONCURRENT_NODES_MAX,
         )
-        return found
+        return backlogs_by_key
 
     async def _query_leader(
         self,
         node_id: NodeId,
-        places: Sequence[PartitionOffsetKey],
-        found: dict[PartitionOffsetKey, UnreadBacklog],
+        offset_keys: Sequence[PartitionOffsetKey],
+        backlogs_by_key: dict[PartitionOffsetKey, UnreadBacklog],
     ) -> None:
-        for first in range(0, len(places), QUERIES_PER_CALL):
-            some = places[first : first + QUERIES_PER_CALL]
+        for chunk_start in range(0, len(offset_keys), QUERIES_PER_CALL):
+            chunk_keys = offset_keys[chunk_start : chunk_start + QUERIES_PER_CALL]
             request = log.ListOffsetsRequest(
                 queries=[
                     log.OffsetQuery(
                         topic_id=topic_id,
-                        partition=number,
+                        partition=partition_number,
                         spec=log.OFFSET_SPEC_RECORD,
                         offset=offset,
                     )
-                    for topic_id, number, offset in some
+                    for topic_id, partition_number, offset in chunk_keys
                 ]
             )
             try:
                 response = await self._calls.list_offsets(node_id, request)
             except (CallFailed, StreamlogError, ReplicationError, OSError):
                 return
-            for place, answer in zip(some, response.answers, strict=False):
+            for offset_key, answer in zip(chunk_keys, response.answers, strict=False):
                 if not answer.HasField("error"):
-                    found[place] = _backlog_from_offset_answer(answer)
+                    backlogs_by_key[offset_key] = _backlog_from_offset_answer(answer)
             await asyncio.sleep(0)
 
 

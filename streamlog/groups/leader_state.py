@@ -135,13 +135,13 @@ class GroupLeaderState:
             holder: self.is_connected(name, holder),
             self._joining_member_by_instance_id.get(key): True,
         }
-        held = any(
-            there and rival is not None and rival != info.member_id
-            for rival, there in rivals.items()
+        has_active_rival = any(
+            is_active and rival is not None and rival != info.member_id
+            for rival, is_active in rivals.items()
         )
         self._joining_member_by_instance_id.setdefault(key, info.member_id)
         try:
-            yield held
+            yield has_active_rival
         finally:
             if self._joining_member_by_instance_id.get(key) == info.member_id:
                 del self._joining_member_by_instance_id[key]
@@ -153,10 +153,10 @@ class GroupLeaderState:
         if member is None:
             raise member_removed_error(name, member_id)
         sessions = self._sessions.setdefault(name, {})
-        before = sessions.get(member_id)
-        if before is not None:
-            self.sessions_blocked_by_transactions.get(name, {}).pop(before, None)
-            before.end(
+        previous_session = sessions.get(member_id)
+        if previous_session is not None:
+            self.sessions_blocked_by_transactions.get(name, {}).pop(previous_session, None)
+            previous_session.end(
                 StreamlogError(
                     Reason.STREAM_REPLACED,
                     f"member {member_id} of group {name} has opened another stream",
@@ -237,19 +237,26 @@ class GroupLeaderState:
     async def watch_deadlines(self) -> None:
         """Expire members whose timers run out, until cancelled."""
         while True:
-            due = self._deadlines.take_due_expiries(
+            expiry_commands = self._deadlines.take_due_expiries(
                 self._clock.monotonic_ms(), self._clock.wall_ms()
             )
             await gather_bounded(
-                [partial(self._expire_member, command) for command in due], CONCURRENT_COMMANDS_MAX
+                [partial(self._expire_member, command) for command in expiry_commands],
+                CONCURRENT_COMMANDS_MAX,
             )
-            next_ms = self._deadlines.next_deadline_ms()
+            next_deadline_ms = self._deadlines.next_deadline_ms()
             self._earlier_deadline_event.clear()
-            self._next_deadline_check_ms = float("inf") if next_ms is None else next_ms
+            self._next_deadline_check_ms = (
+                float("inf") if next_deadline_ms is None else next_deadline_ms
+            )
             try:
                 now_ms = self._clock.monotonic_ms()
                 # A timer that fires a little early must not make this spin.
-                wait_s = None if next_ms is None else max(next_ms - now_ms, 1.0) / 1_000
+                wait_s = (
+                    None
+                    if next_deadline_ms is None
+                    else max(next_deadline_ms - now_ms, 1.0) / 1_000
+                )
                 async with asyncio.timeout(wait_s):
                     await self._earlier_deadline_event.wait()
             except TimeoutError:
@@ -286,18 +293,20 @@ class GroupLeaderState:
 
         All groups are checked at first, and after that only the groups whose topics change.
         """
-        before: TopicCatalog | None = None
+        previous_catalog: TopicCatalog | None = None
         while True:
             self._topic_refresh_due.clear()
             catalog = self._topic_catalog_cache.current()
-            names = self._groups_to_refresh
+            group_names = self._groups_to_refresh
             self._groups_to_refresh = {}
-            if before is None or not have_same_topics(catalog, before):
-                concerned = groups_to_refresh(self._get_coordinator_state(), catalog, before)
-                names.update(dict.fromkeys(concerned))
-            before = catalog
+            if previous_catalog is None or not have_same_topics(catalog, previous_catalog):
+                affected_groups = groups_to_refresh(
+                    self._get_coordinator_state(), catalog, previous_catalog
+                )
+                group_names.update(dict.fromkeys(affected_groups))
+            previous_catalog = catalog
             await gather_bounded(
-                [partial(self._refresh_group_topics, name) for name in names],
+                [partial(self._refresh_group_topics, name) for name in group_names],
                 CONCURRENT_COMMANDS_MAX,
             )
             try:

@@ -82,20 +82,24 @@ class MembershipService:
         if join is None:
             return
         coordinators = self._coordinator_routing.for_listener(stream.call.listener)
-        found = await coordinators.find_coordinator(join.group)
+        located_coordinator = await coordinators.find_coordinator(join.group)
         info = member_info_from_proto(join, stream.call.peer)
         try:
-            session = await found.coordinator.join(
+            session = await located_coordinator.coordinator.join(
                 GroupName(join.group), info, Epoch(join.member_epoch), stream.call.principal.user
             )
         except Exception as error:
-            raise coordinators.translate_error(found, error) from error
-        session.grants = {(each.topic_id, each.partition, each.grant_epoch) for each in join.grants}
-        part = _MemberStream(coordinators, found, session, stream)
+            raise coordinators.translate_error(located_coordinator, error) from error
+        session.grants = {
+            (grant.topic_id, grant.partition, grant.grant_epoch) for grant in join.grants
+        }
+        member_stream = _MemberStream(coordinators, located_coordinator, session, stream)
         try:
-            await run_duplex(part.read_requests(), part.write_responses(), drain=True)
+            await run_duplex(
+                member_stream.read_requests(), member_stream.write_responses(), drain=True
+            )
         finally:
-            found.coordinator.on_disconnected(session)
+            located_coordinator.coordinator.on_disconnected(session)
 
 
 async def _receive_first_join(stream: ServerStream) -> pb.MemberJoin | None:
@@ -173,16 +177,21 @@ class _MemberStream:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST, "the member sent an empty or unknown request"
                 )
-            case other:
-                assert_never(other)
+            case unknown_kind:
+                assert_never(unknown_kind)
         return True
 
     async def _handle_heartbeat(self, request: pb.MemberHeartbeat) -> None:
-        held = (
-            InProgressOffsetRange(e.topic_id, e.partition, e.start_offset, e.end_offset)
-            for e in request.held
+        in_progress_ranges = (
+            InProgressOffsetRange(
+                offset_range.topic_id,
+                offset_range.partition,
+                offset_range.start_offset,
+                offset_range.end_offset,
+            )
+            for offset_range in request.held
         )
-        self._coordinator.report_records_in_progress(self._session, held)
+        self._coordinator.report_records_in_progress(self._session, in_progress_ranges)
         answer = await self._coordinator.heartbeat(
             self._session,
             Epoch(request.member_epoch),

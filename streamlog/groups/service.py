@@ -77,7 +77,7 @@ class GroupService(CallerBoundService):
             kind: type[RequestT], method: Callable[[GroupService, RequestT], Awaitable[Message]]
         ) -> UnaryHandler:
             return handlers.unary_with_call(
-                kind, lambda call, asked: method(self.for_call(call), asked)
+                kind, lambda call, request: method(self.for_call(call), request)
             )
 
         return Service(
@@ -116,7 +116,7 @@ class GroupService(CallerBoundService):
         name = GroupName(request.group)
         offsets = offsets_from_proto(request.offsets)
         await self._coordinators.call(
-            name, lambda at: at.commit_as_non_member(name, offsets, self.user)
+            name, lambda coordinator: coordinator.commit_as_non_member(name, offsets, self.user)
         )
         return pb.CommitOffsetsResponse()
 
@@ -125,36 +125,51 @@ class GroupService(CallerBoundService):
 
         The result reflects every commit that was completed before the call.
         """
-        size = effective_page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
-        after = _decode_page_token(request.page_token)
+        page_size = effective_page_size(request.page_size, OFFSETS_PAGE_SIZE_MAX)
+        previous_page_end = _decode_page_token(request.page_token)
         name = GroupName(request.group)
-        wanted = partitions_from_proto(request.partitions)
-        if len(wanted) > PARTITIONS_PER_REQUEST_MAX:
+        requested_partitions = partitions_from_proto(request.partitions)
+        if len(requested_partitions) > PARTITIONS_PER_REQUEST_MAX:
             raise StreamlogError(
                 Reason.TOO_MANY_PARTITIONS,
-                f"{len(wanted)} partitions in one request are too many: 0 to"
+                f"{len(requested_partitions)} partitions in one request are too many: 0 to"
                 f" {PARTITIONS_PER_REQUEST_MAX}",
-                {"value": str(len(wanted)), "maximum": str(PARTITIONS_PER_REQUEST_MAX)},
+                {
+                    "value": str(len(requested_partitions)),
+                    "maximum": str(PARTITIONS_PER_REQUEST_MAX),
+                },
             )
-        found, from_start = await self._coordinators.call(
+        commits_by_partition, from_start = await self._coordinators.call(
             name,
-            lambda at: at.committed_offsets(name, wanted or None, stable=request.require_stable),
+            lambda coordinator: coordinator.committed_offsets(
+                name, requested_partitions or None, stable=request.require_stable
+            ),
         )
         allows = self.permit.allows
-        from_start = tuple(each for each in from_start if allows(each.topic_id))
-        seen = (item for item in found.items() if allows(item[0].topic_id))
-        rest = sorted(item for item in seen if after is None or item[0] > after)
-        page = rest[:size]
+        from_start = tuple(partition for partition in from_start if allows(partition.topic_id))
+        permitted_commits = (
+            partition_and_commit
+            for partition_and_commit in commits_by_partition.items()
+            if allows(partition_and_commit[0].topic_id)
+        )
+        remaining_commits = sorted(
+            partition_and_commit
+            for partition_and_commit in permitted_commits
+            if previous_page_end is None or partition_and_commit[0] > previous_page_end
+        )
+        page = remaining_commits[:page_size]
         return pb.FetchOffsetsResponse(
             offsets=offsets_to_proto(page),
-            next_page_token=_encode_page_token(page[-1][0]) if len(rest) > size else "",
-            from_start=partitions_to_proto(from_start) if after is None else (),
+            next_page_token=_encode_page_token(page[-1][0])
+            if len(remaining_commits) > page_size
+            else "",
+            from_start=partitions_to_proto(from_start) if previous_page_end is None else (),
         )
 
     async def list_groups(self, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
         """Return a page of the groups that this node coordinates, sorted by name (AIP-158)."""
-        size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
-        after = decode_token(request.page_token, "ListGroups")
+        page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+        previous_page_end = decode_token(request.page_token, "ListGroups")
         listings: list[GroupListing] = []
         for coordinator in self._groups.coordinators():
             if coordinator.is_leading:
@@ -163,40 +178,50 @@ class GroupService(CallerBoundService):
                 except ReplicationError:
                     continue  # It lost its leadership, so another node lists its groups.
         listings.sort(key=lambda listing: listing.name)
-        seen = (listing for listing in listings if self.permit.allows(listing.name))
-        rest = [listing for listing in seen if after is None or listing.name > after]
-        page = rest[:size]
+        permitted_listings = (listing for listing in listings if self.permit.allows(listing.name))
+        remaining_listings = [
+            listing
+            for listing in permitted_listings
+            if previous_page_end is None or listing.name > previous_page_end
+        ]
+        page = remaining_listings[:page_size]
         return pb.ListGroupsResponse(
             groups=map(group_listing_to_proto, page),
-            next_page_token=encode_token(page[-1].name) if len(rest) > size else "",
+            next_page_token=encode_token(page[-1].name)
+            if len(remaining_listings) > page_size
+            else "",
         )
 
     async def describe_group(self, request: pb.DescribeGroupRequest) -> pb.DescribeGroupResponse:
         """Describe a group's members, offsets and problems. Raises UNKNOWN_GROUP."""
         name = GroupName(request.group)
 
-        async def describe(at: GroupCoordinator) -> pb.DescribeGroupResponse:
-            group = await at.describe(name)
+        async def describe(coordinator: GroupCoordinator) -> pb.DescribeGroupResponse:
+            group = await coordinator.describe(name)
             response = group_details_to_proto(group)
-            seen = [each for each in response.offsets if self.permit.allows(each.topic_id)]
+            permitted_offsets = [
+                offset for offset in response.offsets if self.permit.allows(offset.topic_id)
+            ]
             del response.offsets[:]
-            response.offsets.extend(seen)
-            for message, member in zip(response.members, group.members, strict=True):
+            response.offsets.extend(permitted_offsets)
+            for member_proto, member in zip(response.members, group.members, strict=True):
                 member_id = member.info.member_id
-                message.connected = at.is_connected(name, member_id)
-                silent_ms, idle_ms = at.inactivity_of(name, member_id)
-                message.silent_ms = int(silent_ms)
-                message.idle_ms = int(idle_ms)
-                for held, for_ms in at.records_in_progress(name, member_id).items():
-                    if self.permit.allows(held.topic_id):
-                        message.held.add(**held._asdict(), for_ms=for_ms)
-            response.findings.extend(map(finding_to_proto, at.findings(name)))
+                member_proto.connected = coordinator.is_connected(name, member_id)
+                silent_ms, idle_ms = coordinator.inactivity_of(name, member_id)
+                member_proto.silent_ms = int(silent_ms)
+                member_proto.idle_ms = int(idle_ms)
+                for offset_range, duration_ms in coordinator.records_in_progress(
+                    name, member_id
+                ).items():
+                    if self.permit.allows(offset_range.topic_id):
+                        member_proto.held.add(**offset_range._asdict(), for_ms=duration_ms)
+            response.findings.extend(map(finding_to_proto, coordinator.findings(name)))
             for topic_id in topic_ids_of(group):
                 topic = self._view.topic_by_id(topic_id)
                 if topic is not None:  # Else it was just deleted; the group forgets it, too.
                     response.topics.add(topic_id=topic_id, topic=topic.name)
             response.coordinator_node_id = self._node_id
-            response.coordinator_term = at.term
+            response.coordinator_term = coordinator.term
             return response
 
         return await self._coordinators.call(name, describe)
@@ -204,19 +229,25 @@ class GroupService(CallerBoundService):
     async def reset_offsets(self, request: pb.ResetOffsetsRequest) -> pb.ResetOffsetsResponse:
         name = GroupName(request.group)
         offsets = offsets_from_proto(request.offsets)
-        epoch = await self._coordinators.call(name, lambda at: at.reset_offsets(name, offsets))
+        epoch = await self._coordinators.call(
+            name, lambda coordinator: coordinator.reset_offsets(name, offsets)
+        )
         return pb.ResetOffsetsResponse(group_epoch=epoch)
 
     async def delete_offsets(self, request: pb.DeleteOffsetsRequest) -> pb.DeleteOffsetsResponse:
         name = GroupName(request.group)
         partitions = partitions_from_proto(request.partitions)
-        count = await self._coordinators.call(name, lambda at: at.delete_offsets(name, partitions))
-        return pb.DeleteOffsetsResponse(deleted_count=count)
+        deleted_count = await self._coordinators.call(
+            name, lambda coordinator: coordinator.delete_offsets(name, partitions)
+        )
+        return pb.DeleteOffsetsResponse(deleted_count=deleted_count)
 
     async def delete_group(self, request: pb.DeleteGroupRequest) -> pb.DeleteGroupResponse:
         name = GroupName(request.group)
-        count = await self._coordinators.call(name, lambda at: at.delete_group(name))
-        return pb.DeleteGroupResponse(deleted_count=count)
+        deleted_count = await self._coordinators.call(
+            name, lambda coordinator: coordinator.delete_group(name)
+        )
+        return pb.DeleteGroupResponse(deleted_count=deleted_count)
 
 
 def _encode_page_token(partition: TopicPartition) -> str:
@@ -228,8 +259,8 @@ def _decode_page_token(token: str) -> TopicPartition | None:
     text = decode_token(token, "FetchOffsets")
     if text is None:
         return None
-    if not (found := re.fullmatch(r"([0-9]{1,20})/([0-9]{1,10})", text)):
+    if not (match := re.fullmatch(r"([0-9]{1,20})/([0-9]{1,10})", text)):
         raise StreamlogError(
             Reason.INVALID_REQUEST, f"page_token {token!r} is not one that FetchOffsets gave out"
         )
-    return TopicPartition(TopicId(int(found[1])), PartitionNumber(int(found[2])))
+    return TopicPartition(TopicId(int(match[1])), PartitionNumber(int(match[2])))

@@ -40,13 +40,13 @@ class MemberSession:
 
     def on_member_updated(self, member: Member) -> None:
         """Schedule sending the member its assignment, if its epoch or partitions have changed."""
-        seen = self._last_seen_member
+        previous_member = self._last_seen_member
         self._last_seen_member = member
         if (
-            seen is None
-            or seen.epoch != member.epoch
-            or seen.owned is not member.owned
-            or seen.revoking is not member.revoking
+            previous_member is None
+            or previous_member.epoch != member.epoch
+            or previous_member.owned is not member.owned
+            or previous_member.revoking is not member.revoking
         ):
             self.mark_assignment_due()
 
@@ -77,9 +77,9 @@ class MemberSession:
 
     def take_assignment_due(self) -> bool:
         """Return whether the member's assignment must be sent now, and reset that flag."""
-        due = self._must_send_assignment
+        is_due = self._must_send_assignment
         self._must_send_assignment = False
-        return due and not self.ended
+        return is_due and not self.ended
 
     @property
     def is_finished(self) -> bool:
@@ -88,6 +88,6 @@ class MemberSession:
 
     def take_replies(self) -> list[bytes]:
         """Remove and return the buffered responses, oldest first."""
-        taken = self._replies
+        replies = self._replies
         self._replies = []
-        return taken
+        return replies

@@ -57,18 +57,18 @@ class GroupSurvey:
 async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSurvey:
     """Collect the phases, members, alarms and offsets of the groups that this node coordinates."""
     survey = GroupSurvey()
-    seen = 0
+    visited_group_count = 0
     for coordinator in coordinators:
         if not coordinator.is_leading:
             continue
-        stalled, unowned = coordinator.alarms()
-        for name, member_id, for_ms in stalled:
-            survey.stalled[name, member_id] = for_ms
-        for name, partition, for_ms in unowned:
-            survey.unowned.setdefault(name, {})[partition] = for_ms
+        stalled_members, unowned_partitions = coordinator.alarms()
+        for name, member_id, duration_ms in stalled_members:
+            survey.stalled[name, member_id] = duration_ms
+        for name, partition, duration_ms in unowned_partitions:
+            survey.unowned.setdefault(name, {})[partition] = duration_ms
         for name, group in coordinator.state.groups.items():
-            seen += 1
-            if seen % GROUPS_PER_YIELD == 0:
+            visited_group_count += 1
+            if visited_group_count % GROUPS_PER_YIELD == 0:
                 await asyncio.sleep(0)
             survey.phases[group_phase(group)] += 1
             survey.members[name] = len(group.members)

@@ -83,27 +83,27 @@ class CommitBatcher:
             self._is_running = False
 
     def _take_batch(self) -> list[_WaitingCommit]:
-        taken: list[_WaitingCommit] = []
+        batch: list[_WaitingCommit] = []
         size = 0
         while self._waiting:
             for offset in self._waiting[0][0].offsets:
                 size += SIZE_PER_OFFSET + len(offset.metadata)
-            if taken and size > COMMAND_SIZE_MAX:
+            if batch and size > COMMAND_SIZE_MAX:
                 break
-            taken.append(self._waiting.popleft())
-        return taken
+            batch.append(self._waiting.popleft())
+        return batch
 
-    async def _execute_batch(self, taken: list[_WaitingCommit]) -> None:
-        errors: tuple[Exception | None, ...] = (self._leadership_lost_error,) * len(taken)
+    async def _execute_batch(self, batch: list[_WaitingCommit]) -> None:
+        errors: tuple[Exception | None, ...] = (self._leadership_lost_error,) * len(batch)
         try:
-            errors = (await self._execute(tuple([commit for commit, _ in taken]))).refusals
+            errors = (await self._execute(tuple([commit for commit, _ in batch]))).refusals
         except (ReplicationError, StreamlogError) as error:
-            errors = (error,) * len(taken)
+            errors = (error,) * len(batch)
             if isinstance(error, CommitTimedOut):
                 self.fail_queued_commits()  # Otherwise they would wait for a second timeout.
         finally:
-            for (_, answer), refusal in zip(taken, errors, strict=True):
-                _complete_future(answer, refusal)
+            for (_, future), refusal in zip(batch, errors, strict=True):
+                _complete_future(future, refusal)
 
 
 def _complete_future(answer: asyncio.Future[None], error: Exception | None) -> None:

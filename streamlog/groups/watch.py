@@ -93,9 +93,9 @@ class GroupMonitor:
         """Survey the groups, log alarms, measure the lag, and replace `latest_report`."""
         survey = await take_group_survey(self._groups.coordinators())
         self._alarms.update(survey)
-        unread = await self._lag_reader.read(survey.positions)
+        backlogs_by_key = await self._lag_reader.read(survey.positions)
         self.latest_report = await build_report(
-            survey, unread, self._clock.monotonic_ms(), self._clock.wall_ms()
+            survey, backlogs_by_key, self._clock.monotonic_ms(), self._clock.wall_ms()
         )
 
     def _partition_name_of(self, partition: TopicPartition) -> str:
@@ -106,7 +106,7 @@ class GroupMonitor:
 
 async def build_report(
     survey: GroupSurvey,
-    unread: Mapping[PartitionOffsetKey, UnreadBacklog],
+    backlogs_by_key: Mapping[PartitionOffsetKey, UnreadBacklog],
     now_ms: float,
     wall_ms: int,
 ) -> GroupReport:
@@ -114,29 +114,29 @@ async def build_report(
 
     It yields to the event loop at intervals.
     """
-    worst: list[PartitionLag] = []
-    slice_: list[PartitionLag] = []
-    records = dict.fromkeys(survey.members, 0)
-    longest_ms = dict.fromkeys(survey.members, 0)
-    measured = 0
+    worst_lags: list[PartitionLag] = []
+    chunk_lags: list[PartitionLag] = []
+    lag_records_by_group = dict.fromkeys(survey.members, 0)
+    max_lag_ms_by_group = dict.fromkeys(survey.members, 0)
+    measured_count = 0
     for count, (group, partition, offset) in enumerate(survey.positions, start=1):
         if count % POSITIONS_PER_YIELD == 0:
-            worst = _most_lagging_partitions([*worst, *slice_])
-            slice_ = []
+            worst_lags = _most_lagging_partitions([*worst_lags, *chunk_lags])
+            chunk_lags = []
             await asyncio.sleep(0)
-        found = unread.get((*partition, offset))
-        if found is None:
+        backlog = backlogs_by_key.get((*partition, offset))
+        if backlog is None:
             continue
-        measured += 1
-        stamp_ms = found.timestamp_ms
-        lag_ms = 0 if stamp_ms is None else max(0, wall_ms - stamp_ms)
-        slice_.append(PartitionLag(group, partition, found.records, lag_ms))
-        records[group] += found.records
-        longest_ms[group] = max(longest_ms[group], lag_ms)
-    worst = _most_lagging_partitions([*worst, *slice_])
+        measured_count += 1
+        timestamp_ms = backlog.timestamp_ms
+        lag_ms = 0 if timestamp_ms is None else max(0, wall_ms - timestamp_ms)
+        chunk_lags.append(PartitionLag(group, partition, backlog.records, lag_ms))
+        lag_records_by_group[group] += backlog.records
+        max_lag_ms_by_group[group] = max(max_lag_ms_by_group[group], lag_ms)
+    worst_lags = _most_lagging_partitions([*worst_lags, *chunk_lags])
     await asyncio.sleep(0)
-    shown = heapq.nsmallest(
-        GROUPS_SHOWN_MAX, survey.members, key=lambda group: (-records[group], group)
+    shown_groups = heapq.nsmallest(
+        GROUPS_SHOWN_MAX, survey.members, key=lambda group: (-lag_records_by_group[group], group)
     )
     return GroupReport(
         now_ms,
@@ -145,11 +145,16 @@ async def build_report(
         len(survey.stalled),
         sum(len(partitions) for partitions in survey.unowned.values()),
         tuple(
-            GroupSizeAndLag(group, survey.members[group], records[group], longest_ms[group])
-            for group in shown
+            GroupSizeAndLag(
+                group,
+                survey.members[group],
+                lag_records_by_group[group],
+                max_lag_ms_by_group[group],
+            )
+            for group in shown_groups
         ),
-        tuple(worst),
-        len(survey.positions) - measured + survey.positions_left_out,
+        tuple(worst_lags),
+        len(survey.positions) - measured_count + survey.positions_left_out,
     )
 
 

@@ -110,16 +110,30 @@ class MessagingCore:
             tasks,
         )
         topic = InternalTopic(MAILBOXES_TOPIC, settings, cluster, partition_count=1)
-        log_of = partial(MailboxLog, topic, queues.topic_access, ProducerEpochs(cluster), clock)
-        shared = replicas, calls, mirror, self.destinations, self.hub_clients, clock, ports.worker
-        self.hub_runner = HubRunner(cluster, *shared, space, settings, log_of)
+        make_mailbox_log = partial(
+            MailboxLog, topic, queues.topic_access, ProducerEpochs(cluster), clock
+        )
+        hub_dependencies = (
+            replicas,
+            calls,
+            mirror,
+            self.destinations,
+            self.hub_clients,
+            clock,
+            ports.worker,
+        )
+        self.hub_runner = HubRunner(cluster, *hub_dependencies, space, settings, make_mailbox_log)
         self.hub_runner.background_tasks.append(partial(expire_guest_sessions, self.hub_clients))
         DeletedUserCleaner(self.hub_runner, cluster, self.hub_clients, calls, mirror)
-        own = InternalTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
-        self.acknowledgements = QueueAcknowledgements(cluster.view, calls, queues.coordinators, own)
-        self.producers = TransactionalProducerPool(node_id, own)
-        self.end_lost_transactions = own.end_lost_transactions
-        HubParticipant(self.hub_runner, calls, own)
+        internal_transactions = InternalTransactions(
+            cluster.view, calls, transactions, queues.topic_access, clock
+        )
+        self.acknowledgements = QueueAcknowledgements(
+            cluster.view, calls, queues.coordinators, internal_transactions
+        )
+        self.producers = TransactionalProducerPool(node_id, internal_transactions)
+        self.end_lost_transactions = internal_transactions.end_lost_transactions
+        HubParticipant(self.hub_runner, calls, internal_transactions)
         forwarder = MessageForwarder(cluster.view, mirror, self.destinations, clock)
         fences = DeletionFences(mirror, cluster.view, random)
         self.hosts: QueueHosts = QueueHosts(settings, mirror, storage, forwarder, clock, fences)
@@ -139,10 +153,10 @@ class MessagingCore:
         self.require_version("exchanges and their queues", VERSION_WITH_MESSAGING)
         return await self.mirror.wait_until_current()
 
-    def require_version(self, what: str, needed: int) -> None:
-        """Raise UNSUPPORTED_VERSION unless the cluster version is `needed` or higher.
+    def require_version(self, feature: str, required_version: int) -> None:
+        """Raise UNSUPPORTED_VERSION unless the cluster version is `required_version` or higher.
 
-        `what` names the feature in the error.
+        `feature` names the feature in the error.
         """
         assert self.view.state is not None
-        require_cluster_version(self.view, what, needed)
+        require_cluster_version(self.view, feature, required_version)

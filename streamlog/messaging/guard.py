@@ -57,8 +57,8 @@ def required_permission(
 ) -> tuple[RequiredPermission, str]:
     """Return the permission that an action such as "send to" needs, and the resource's name in ACLs."""
     if kind == KEY_PREFIX:
-        right, resource = required_permission(vhost, verb, ROUTING_KEY, name)
-        return replace(right, is_pattern=True), resource
+        permission, resource = required_permission(vhost, verb, ROUTING_KEY, name)
+        return replace(permission, is_pattern=True), resource
     if kind in (ROUTING_KEY, BINDING_KEY):
         name_of = acl_name_of_routing_key if kind == ROUTING_KEY else acl_name_of_binding_key
         return MESSAGING_PERMISSIONS[f"{verb} an MQTT topic"], name_of(vhost, name)
@@ -77,9 +77,9 @@ def check_owner_permission(
     """
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
     if not _needs_no_acl(entry.owner, kind, name):
-        right, resource = required_permission(entry.vhost, verb, kind, name)
-        with _with_display_name(_display_name(kind, name), right, resource):
-            _require_permission(view, owner, right, resource)
+        permission, resource = required_permission(entry.vhost, verb, kind, name)
+        with _with_display_name(_display_name(kind, name), permission, resource):
+            _require_permission(view, owner, permission, resource)
 
 
 def _display_name(kind: str, name: str) -> str:
@@ -87,7 +87,9 @@ def _display_name(kind: str, name: str) -> str:
 
 
 @contextmanager
-def _with_display_name(known_as: str, right: RequiredPermission, resource: str) -> Iterator[None]:
+def _with_display_name(
+    known_as: str, permission: RequiredPermission, resource: str
+) -> Iterator[None]:
     """Rewrite a permission error raised in the block, so that it also has the name `known_as`.
 
     `known_as` is what the client calls the resource, which may differ from the resource's name in ACLs.
@@ -97,8 +99,8 @@ def _with_display_name(known_as: str, right: RequiredPermission, resource: str) 
     except StreamlogError as error:
         if not known_as:
             raise
-        text = describe_resource(right.resource_type, resource)
-        message = error.message.replace(text, f"{known_as} (in ACLs, {text})")
+        acl_description = describe_resource(permission.resource_type, resource)
+        message = error.message.replace(acl_description, f"{known_as} (in ACLs, {acl_description})")
         raise StreamlogError(error.reason, message, error.metadata) from None
 
 
@@ -135,11 +137,11 @@ def check_forwarded_keys_allowed(
     """
     if queue.owner and view.policy.has_mqtt_deny_acls:
         principals = view.policy.principals_of(queue.owner, queue.owner_roles)
-        denied = _denied_keys(view.policy, principals, queue.vhost, message)
-        if denied and passes_through_exchange(
+        denied_keys = _denied_keys(view.policy, principals, queue.vhost, message)
+        if denied_keys and passes_through_exchange(
             topology, queue.vhost, message, start, names.TOPIC_EXCHANGE
         ):
-            check_owner_permission(view, queue, "send to", ROUTING_KEY, denied[0])
+            check_owner_permission(view, queue, "send to", ROUTING_KEY, denied_keys[0])
 
 
 def _denied_keys(
@@ -159,10 +161,12 @@ def _denied_keys(
 
 
 def _require_permission(
-    view: ClusterView, owner: Owner, right: RequiredPermission, resource: str
+    view: ClusterView, owner: Owner, permission: RequiredPermission, resource: str
 ) -> None:
-    if why := why_owner_denied(view, owner, right.operation, right.resource_type, resource):
-        raise StreamlogError(Reason.PERMISSION_DENIED, why)
+    if denial_reason := why_owner_denied(
+        view, owner, permission.operation, permission.resource_type, resource
+    ):
+        raise StreamlogError(Reason.PERMISSION_DENIED, denial_reason)
 
 
 def check_bindable_topic(name: str) -> None:
@@ -170,18 +174,20 @@ def check_bindable_topic(name: str) -> None:
     check_topic_name(name)
     check_not_internal(name)
     if name.startswith(names.STORED_PREFIX):
-        why = f"the topic {name} may belong to a queue, so it cannot be connected to an exchange"
-        raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        error_message = (
+            f"the topic {name} may belong to a queue, so it cannot be connected to an exchange"
+        )
+        raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
 
 
-def check_destination(view: ClusterView, to: CatalogBinding) -> None:
+def check_destination(view: ClusterView, binding: CatalogBinding) -> None:
     """Raise StreamlogError if a binding's destination is a topic that it may not write to.
 
     The topic must be one that can be bound, and the binding's owner must be allowed to send to it.
     """
-    if to.kind == TOPIC:
-        check_bindable_topic(to.destination)
-        check_owner_permission(view, to, "send to", TOPIC, to.destination)
+    if binding.kind == TOPIC:
+        check_bindable_topic(binding.destination)
+        check_owner_permission(view, binding, "send to", TOPIC, binding.destination)
 
 
 class AccessGuard:
@@ -218,9 +224,11 @@ class AccessGuard:
             self._reset_cache()
         if (verb, kind, name) not in self._allowed_cache:
             if verb == "declare" or not _needs_no_acl(self.user, kind, name):
-                right, resource = required_permission(self._vhost, verb, kind, name)
-                with _with_display_name(known_as or _display_name(kind, name), right, resource):
-                    require_permission(self.call, right, resource)
+                permission, resource = required_permission(self._vhost, verb, kind, name)
+                with _with_display_name(
+                    known_as or _display_name(kind, name), permission, resource
+                ):
+                    require_permission(self.call, permission, resource)
             self._allowed_cache.add((verb, kind, name))
 
     def check_key(self, verb: str, key: str) -> None:
@@ -242,31 +250,35 @@ class AccessGuard:
         """Check that the caller may publish a message to its exchange, with each of its keys."""
         if not self.user:
             return
-        if (start := message.exchange) == names.TOPIC_EXCHANGE:
+        if (start_exchange := message.exchange) == names.TOPIC_EXCHANGE:
             for key in routing_keys_of(message) if message.headers else (message.routing_key,):
                 self.check_key("send to", key)
             return
-        self.check("send to", EXCHANGE, start)
+        self.check("send to", EXCHANGE, start_exchange)
         if (policy := self._view.policy).has_mqtt_deny_acls:
             principals = policy.principals_of(self.user, self.roles)
-            denied = _denied_keys(policy, principals, self._vhost, message)
-            if denied and passes_through_exchange(
-                topology, self._vhost, message, start, names.TOPIC_EXCHANGE
+            denied_keys = _denied_keys(policy, principals, self._vhost, message)
+            if denied_keys and passes_through_exchange(
+                topology, self._vhost, message, start_exchange, names.TOPIC_EXCHANGE
             ):
-                self.check_key("send to", denied[0])
+                self.check_key("send to", denied_keys[0])
 
     def is_allowed(self, verb: str, kind: str, name: str) -> bool:
         """Return whether the caller may do `verb`, such as "send to", with a resource.
 
         Unlike `check`, this does not write a denial to the audit log.
         """
-        (right, resource), policy = (
+        (permission, resource), policy = (
             required_permission(self._vhost, verb, kind, name),
             self._view.policy,
         )
         principals = policy.principals_of(self.user, self.roles)
         decision = policy.decide(
-            principals, right.operation, right.resource_type, resource, prefixed=right.is_pattern
+            principals,
+            permission.operation,
+            permission.resource_type,
+            resource,
+            prefixed=permission.is_pattern,
         )
         return decision.allowed or not self.user
 
@@ -295,7 +307,11 @@ class AccessGuard:
         The audited method is named after the verb and the kind of entry, such as DeclareQueue.
         """
         self.charge_quota(QuotaKind.CHANGE, 1)
-        fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
+        fields = {
+            name: value
+            for name, value in entry._asdict().items()
+            if value and name not in _INTERNAL_FIELDS
+        }
         self.audit(f"{verb}{ENTRY_KINDS[type(entry)].name.title()}", fields, outcome)
 
     def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:

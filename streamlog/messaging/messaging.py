@@ -52,11 +52,15 @@ class MessagingRuntime:
         """Warn the clients whose protocol has a shutdown notification, and wait for them to leave."""
         self.is_stopping = True
         self._addresses = {}
-        warned = {key: each.on_stopping for key, each in self.sessions.items() if each.on_stopping}
-        for warn in warned.values():
+        callbacks_by_session = {
+            key: session.on_stopping
+            for key, session in self.sessions.items()
+            if session.on_stopping
+        }
+        for warn in callbacks_by_session.values():
             warn()
         for _ in range(min(timeout_ms, CLIENT_MOVE_TIMEOUT_MS) // CLIENT_MOVE_POLL_MS):
-            if not any(key in self.sessions for key in warned):
+            if not any(key in self.sessions for key in callbacks_by_session):
                 return
             await asyncio.sleep(CLIENT_MOVE_POLL_MS / 1_000)
 
@@ -102,10 +106,10 @@ class MessagingRuntime:
             self._address_cache_metadata = view.state
             self._addresses = {}
         if listener not in self._addresses:
-            leaving = self.core.mirror.caller.node if self.is_stopping else None
-            nodes = [each for each in view.nodes() if each.node_id != leaving]
-            found = [url for each in nodes for name, url in each.listeners if name == listener]
-            self._addresses[listener] = found
+            stopping_node_id = self.core.mirror.caller.node if self.is_stopping else None
+            nodes = [node for node in view.nodes() if node.node_id != stopping_node_id]
+            urls = [url for node in nodes for name, url in node.listeners if name == listener]
+            self._addresses[listener] = urls
         return self._addresses[listener]
 
     async def _join_catalog(self) -> None:
@@ -127,32 +131,42 @@ class MessagingRuntime:
         subscribers if the node is cut off, and end the transactions that their coordinator has lost.
         """
         now_ms = self.core.clock.monotonic_ms()
-        for channel in [each for session in self.sessions.values() for each in session.channels]:
+        for channel in [
+            channel for session in self.sessions.values() for channel in session.channels
+        ]:
             channel.check_ack_timeout(now_ms)
         self.core.destinations.discard_idle()
         self.core.relay.close_subscribers_if_cut_off()
         await self.core.end_lost_transactions()
 
-    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+    def _on_catalog_change(
+        self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
+    ) -> None:
         """React to a change of the catalog.
 
         End the sessions that have lost their virtual host or an exclusive queue. Start this node's
         new transient queues, and delete those whose session has ended.
         """
         member = self.core.mirror.caller.member
-        if isinstance(old, CatalogVirtualHost) and new is None:
-            deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old.name!r} was deleted")
-            for session in [each for each in self.sessions.values() if each.vhost == old.name]:
-                session.end(deleted)
-        elif isinstance(old, CatalogQueue) and (owner := self.sessions.get(old.session)):
-            host = self.core.hosts.running.get(old.stored_name)  # A wanted deletion seals it.
+        if isinstance(old_entry, CatalogVirtualHost) and new_entry is None:
+            deletion_error = StreamlogError(
+                Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old_entry.name!r} was deleted"
+            )
+            for session in [
+                session for session in self.sessions.values() if session.vhost == old_entry.name
+            ]:
+                session.end(deletion_error)
+        elif isinstance(old_entry, CatalogQueue) and (
+            owner := self.sessions.get(old_entry.session)
+        ):
+            host = self.core.hosts.running.get(old_entry.stored_name)  # A wanted deletion seals it.
             if host and host.has_ended and not host.is_being_deleted:
                 owner.end(
                     leader_unavailable_error(
                         "this node was cut off, and has lost its exclusive queues"
                     )
                 )
-        elif isinstance(new, CatalogQueue) and new.member == member:
-            self.core.hosts.get_or_start(new)
-            if new.session and new.session not in self.sessions:
-                self.core.hosts.delete_in_background(new)
+        elif isinstance(new_entry, CatalogQueue) and new_entry.member == member:
+            self.core.hosts.get_or_start(new_entry)
+            if new_entry.session and new_entry.session not in self.sessions:
+                self.core.hosts.delete_in_background(new_entry)

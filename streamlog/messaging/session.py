@@ -203,10 +203,10 @@ class MessagingSession(VirtualHostOperations):
             raise
         return client
 
-    def open_live_subscriber(self, ready: Callable[[], None]) -> LiveSubscriber:
+    def open_live_subscriber(self, on_ready: Callable[[], None]) -> LiveSubscriber:
         """Create the connection's Redis or NATS subscriber. Call this once. Raises StreamlogError."""
         self.core.require_version("Redis and NATS clients", VERSION_WITH_STREAMS)
-        self.live_subscriber = LiveSubscriber(self, self.flow, ready, self.end)
+        self.live_subscriber = LiveSubscriber(self, self.flow, on_ready, self.end)
         return self.live_subscriber
 
     @property
@@ -222,8 +222,8 @@ class MessagingSession(VirtualHostOperations):
             self.live_subscriber.wake()
         if self.hub_connection is not None:
             self.hub_connection.wake()
-        for each in list(self.channels):
-            each.refresh_credit()
+        for channel in list(self.channels):
+            channel.refresh_credit()
 
     # Closing.
 
@@ -268,4 +268,4 @@ class MessagingSession(VirtualHostOperations):
     def _exclusive_queues(self) -> list[CatalogQueue]:
         topology = self.core.mirror.topology
         entries = map(topology.entries.get, topology.dependent_keys("session", self.id))
-        return [each for each in entries if isinstance(each, CatalogQueue)]
+        return [entry for entry in entries if isinstance(entry, CatalogQueue)]

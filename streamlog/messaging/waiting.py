@@ -61,21 +61,21 @@ class ChangeSignal:
 
 
 async def wait_for_first(
-    owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], items: Sequence[ItemT]
+    owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], targets: Sequence[ItemT]
 ) -> list[ItemT]:
     """Run `watch` for all items concurrently, and return the items for which it finishes first.
 
     Raises StreamlogError.
     """
-    started = [owner.start(watch(each), "wait for one of several") for each in items]
-    if not (tasks := [task for task in started if task is not None]):
+    started_tasks = [owner.start(watch(target), "wait for one of several") for target in targets]
+    if not (tasks := [task for task in started_tasks if task is not None]):
         raise leader_unavailable_error("the node is stopping")
     try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finished_tasks, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()
-    return [item for item, task in zip(items, tasks, strict=True) if task in done]
+    return [target for target, task in zip(targets, tasks, strict=True) if task in finished_tasks]
 
 
 def is_temporary_error(error: StreamlogError) -> bool:
@@ -88,7 +88,7 @@ async def retrying(
 ) -> ResultT:
     """Repeat an attempt while it fails temporarily. Raises its other errors, or REQUEST_TIMED_OUT."""
     pause_s = FIRST_PAUSE_S
-    why = "there was no answer"
+    last_error_message = "there was no answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:
@@ -97,7 +97,7 @@ async def retrying(
                 except StreamlogError as error:
                     if not is_temporary_error(error):
                         raise
-                    why = error.message
+                    last_error_message = error.message
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
-    raise StreamlogError(Reason.REQUEST_TIMED_OUT, f"the operation timed out: {why}")
+    raise StreamlogError(Reason.REQUEST_TIMED_OUT, f"the operation timed out: {last_error_message}")

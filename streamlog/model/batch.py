@@ -294,7 +294,7 @@ def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
     u32 routing_epoch, u32 encryption_key_id, u32 uncompressed_bytes.
     """
     flags = fields.format_and_flags
-    packed = _PRODUCER_FIELDS.pack(
+    packed_fields = _PRODUCER_FIELDS.pack(
         flags & ~BROKER_FLAGS & 0xFFFFFFFF,
         fields.partition,
         fields.last_offset_delta,
@@ -309,7 +309,7 @@ def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
         fields.encryption_key_id,
         fields.uncompressed_bytes,
     )
-    checksum: int = google_crc32c.extend(google_crc32c.value(packed), payload)
+    checksum: int = google_crc32c.extend(google_crc32c.value(packed_fields), payload)
     return checksum
 
 
@@ -361,12 +361,14 @@ class BatchDraft:
 
     def with_append_time(self, append_time_ms: int) -> BatchDraft:
         """Return a copy whose records have the append time, in Unix milliseconds, as timestamp."""
-        changed = replace(
+        timestamped_draft = replace(
             self,
             format_and_flags=self.format_and_flags | APPEND_TIME,
             max_timestamp_ms=append_time_ms,
         )
-        return replace(changed, payload_checksum=payload_crc32c(changed, self.payload))
+        return replace(
+            timestamped_draft, payload_checksum=payload_crc32c(timestamped_draft, self.payload)
+        )
 
     def frame(
         self, base: int, term: int, append_time_ms: int | None = None, *, slot_bits: int = 0
@@ -387,8 +389,8 @@ class BatchDraft:
         if codec and (frame := codec.build_frame(self, base, term, slot)):
             return frame
         payload = self.payload
-        size = len(payload)
-        rest = _FIELDS_AFTER_CRC_STRUCT.pack(
+        payload_size = len(payload)
+        fields_after_crc = _FIELDS_AFTER_CRC_STRUCT.pack(
             0x15, self.format_and_flags,
             0x19, self.topic_id,
             0x25, self.partition,
@@ -407,12 +409,16 @@ class BatchDraft:
             0x0189, slot,
             0x0195, self.payload_checksum,
             0x019D, self.uncompressed_bytes,
-            _PAYLOAD_TAG, padded_varint(size),
+            _PAYLOAD_TAG, padded_varint(payload_size),
         )  # fmt: skip
-        checksum = google_crc32c.extend(google_crc32c.value(rest), payload)
-        length = padded_varint(PREFIX_BYTES - FRAME_LENGTH_END + size)
+        checksum = google_crc32c.extend(google_crc32c.value(fields_after_crc), payload)
+        length = padded_varint(PREFIX_BYTES - FRAME_LENGTH_END + payload_size)
         return b"".join(
-            (_LENGTH_AND_CRC_STRUCT.pack(FRAME_TAG, length, _CRC_TAG, checksum), rest, payload)
+            (
+                _LENGTH_AND_CRC_STRUCT.pack(FRAME_TAG, length, _CRC_TAG, checksum),
+                fields_after_crc,
+                payload,
+            )
         )
 
 
@@ -514,13 +520,13 @@ def read_size_and_offsets(buffer: bytes, position: int) -> tuple[int, int, int]:
     return FRAME_LENGTH_END + length, base, base + last_delta + 1
 
 
-def read_size_and_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
-    """Return the size of the frame at byte `at` of the buffer, and its start and end Raft positions."""
-    length, base, end = read_size_and_offsets(buffer, at)
+def read_size_and_positions(buffer: bytes, byte_position: int) -> tuple[int, int, int]:
+    """Return the size of the frame at byte `byte_position` of the buffer, and its start and end Raft positions."""
+    length, base, end = read_size_and_offsets(buffer, byte_position)
     try:
-        flags, slot = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, at)
+        flags, slot = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, byte_position)
     except struct.error:
-        raise CorruptFrame(at, "cut short within the header") from None
+        raise CorruptFrame(byte_position, "cut short within the header") from None
     return (length, *_raft_positions(base, end, flags, slot)) if slot else (length, base, end)
 
 
@@ -531,15 +537,15 @@ def drop_frames_without_offsets(frames: bytes, slot_bits: int) -> bytes:
     """
     if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
         return frames
-    kept: list[bytes] = []
-    begin = at = 0
-    while at < len(frames):
-        length, base, end = read_size_and_positions(frames, at)
+    kept_slices: list[bytes] = []
+    slice_start = byte_position = 0
+    while byte_position < len(frames):
+        length, base, end = read_size_and_positions(frames, byte_position)
         if base >> slot_bits == end >> slot_bits:
-            kept.append(frames[begin:at])
-            begin = at + length
-        at += length
-    return b"".join((*kept, frames[begin:])) if kept else frames
+            kept_slices.append(frames[slice_start:byte_position])
+            slice_start = byte_position + length
+        byte_position += length
+    return b"".join((*kept_slices, frames[slice_start:])) if kept_slices else frames
 
 
 def count_user_records(buffer: bytes, position: int) -> int:
@@ -613,8 +619,8 @@ def extend_checksum(checksum: int, frame: bytes) -> int:
     CRC, and so does not read a large batch again.
     """
     codec = compiled_frames.codec
-    extended: int | None = codec.extend_checksum(checksum, frame) if codec else None
-    return google_crc32c.extend(checksum, frame) if extended is None else extended
+    extended_checksum: int | None = codec.extend_checksum(checksum, frame) if codec else None
+    return google_crc32c.extend(checksum, frame) if extended_checksum is None else extended_checksum
 
 
 def is_payload_intact(header: BatchHeader, payload: bytes) -> bool:

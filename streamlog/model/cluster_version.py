@@ -86,10 +86,10 @@ Before it uses a feature, code checks `MetadataState.cluster_version` instead.
 """
 
 
-def version_needed_message(what: str, needed: int, current: int) -> str:
+def version_needed_message(feature_name: str, required_version: int, current_version: int) -> str:
     """Return an error message that says that a feature needs a higher cluster version.
 
-    `what` names the feature in the plural, such as "transactions".
+    `feature_name` names the feature in the plural, such as "transactions".
     """
-    how = "upgrade all nodes, then run `streamlog cluster raise-version`"
-    return f"{what} need cluster version {needed}, and the cluster has {current}: {how}"
+    upgrade_hint = "upgrade all nodes, then run `streamlog cluster raise-version`"
+    return f"{feature_name} need cluster version {required_version}, and the cluster has {current_version}: {upgrade_hint}"

@@ -54,11 +54,11 @@ def dead_letter_headers(
         "error": error[:ERROR_CHARACTERS_MAX],
         "time_ms": str(time_ms),
     }
-    kept = (header for header in own if not header[0].startswith(DLQ_HEADER_PREFIX))
-    added = (
+    kept_headers = (header for header in own if not header[0].startswith(DLQ_HEADER_PREFIX))
+    added_headers = (
         (DLQ_HEADER_PREFIX + name, text.encode(errors="replace")) for name, text in values.items()
     )
-    return (*kept, *added)
+    return (*kept_headers, *added_headers)
 
 
 class DeadLetterOrigin(NamedTuple):
@@ -94,6 +94,6 @@ def parse_dead_letter_origin(headers: Iterable[Header], queue: str) -> DeadLette
         return None
     return (
         origin
-        if all(numbers[name] in each for name, each in _NUMERIC_HEADER_RANGES.items())
+        if all(numbers[name] in valid_range for name, valid_range in _NUMERIC_HEADER_RANGES.items())
         else None
     )

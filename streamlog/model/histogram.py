@@ -44,8 +44,8 @@ class Histogram:
     def cumulative_counts(self) -> list[tuple[float, int]]:
         """Return each bound with the number of values at or below it. The last bound is infinite."""
         result: list[tuple[float, int]] = []
-        seen = 0
+        cumulative_count = 0
         for bound, count in zip((*self.bounds, float("inf")), self.counts, strict=True):
-            seen += count
-            result.append((bound, seen))
+            cumulative_count += count
+            result.append((bound, cumulative_count))
         return result

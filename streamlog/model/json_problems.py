@@ -16,12 +16,15 @@ _COMMON_MISTAKES: Final = (
 )
 
 
-def hint_for_json_mistake(rest: str) -> str:
+def hint_for_json_mistake(unparsed_text: str) -> str:
     """Return a hint about a common JSON mistake, to append to an error message, or "" if none fits.
 
-    The hint begins with "; ". `rest` is the text from the position at which the parser stopped.
+    The hint begins with "; ". `unparsed_text` is the text from the position at which the parser stopped.
     """
-    return next((f"; {advice}" for form, advice in _COMMON_MISTAKES if re.match(form, rest)), "")
+    return next(
+        (f"; {advice}" for pattern, advice in _COMMON_MISTAKES if re.match(pattern, unparsed_text)),
+        "",
+    )
 
 
 def describe_json_error(error: json.JSONDecodeError) -> str:

@@ -55,12 +55,12 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
 
 def _decompress_gzip(payload: bytes, bytes_max: int) -> bytes:
     stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
-    plain = stream.decompress(payload, bytes_max + 1)
-    _check_size(len(plain), bytes_max)
+    decompressed_data = stream.decompress(payload, bytes_max + 1)
+    _check_size(len(decompressed_data), bytes_max)
     _require_well_formed(
         stream.eof and not stream.unused_data, "the records are not one whole gzip member"
     )
-    return plain
+    return decompressed_data
 
 
 def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
@@ -69,13 +69,19 @@ def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
     blocks = [payload]
     if payload.startswith(_XERIAL_HEADER):
         blocks = []
-        at = len(_XERIAL_HEADER)
+        byte_position = len(_XERIAL_HEADER)
         for _ in _count_blocks_up_to_limit(bytes_max):
-            start = at + 4
-            at = at + 4 + int.from_bytes(payload[at : at + 4], "big")
-            _require_well_formed(start < at <= len(payload), "a snappy block is cut short")
-            blocks.append(payload[start:at])
-            if at == len(payload):
+            start = byte_position + 4
+            byte_position = (
+                byte_position
+                + 4
+                + int.from_bytes(payload[byte_position : byte_position + 4], "big")
+            )
+            _require_well_formed(
+                start < byte_position <= len(payload), "a snappy block is cut short"
+            )
+            blocks.append(payload[start:byte_position])
+            if byte_position == len(payload):
                 break
     _check_size(sum(map(snappy.decompress_raw_len, blocks)), bytes_max)
     return b"".join(bytes(snappy.decompress_raw(block)) for block in blocks)
@@ -93,18 +99,21 @@ def _decompress_lz4(payload: bytes, bytes_max: int) -> bytes:
         flags & 0x21 == 0x20, "lz4 blocks must be independent, and need no dictionary"
     )
     # Flags 0x08, 0x10 and 0x04 add the content's size, a checksum of each block, and one of all.
-    at = 15 if flags & 0x08 else 7
-    bound = 0
+    byte_position = 15 if flags & 0x08 else 7
+    output_bytes_max = 0
     for _ in _count_blocks_up_to_limit(bytes_max):
-        if not (size := int.from_bytes(payload[at : at + 4], "little") & 0x7FFFFFFF):
+        if not (
+            size := int.from_bytes(payload[byte_position : byte_position + 4], "little")
+            & 0x7FFFFFFF
+        ):
             break
-        at += size + (8 if flags & 0x10 else 4)
-        bound += min(block_bytes_max, size * _LZ4_RATIO_MAX)
-    at += 8 if flags & 0x04 else 4
-    _require_well_formed(at == len(payload), "the records are not one whole lz4 frame")
-    plain = bytearray(min(bound, bytes_max))
-    size = lz4.decompress_into(payload, plain)
-    return bytes(memoryview(plain)[:size])
+        byte_position += size + (8 if flags & 0x10 else 4)
+        output_bytes_max += min(block_bytes_max, size * _LZ4_RATIO_MAX)
+    byte_position += 8 if flags & 0x04 else 4
+    _require_well_formed(byte_position == len(payload), "the records are not one whole lz4 frame")
+    output_buffer = bytearray(min(output_bytes_max, bytes_max))
+    size = lz4.decompress_into(payload, output_buffer)
+    return bytes(memoryview(output_buffer)[:size])
 
 
 def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
@@ -112,19 +121,20 @@ def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
     frame = zstandard.get_frame_parameters(payload)
     if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
         _check_size(frame.content_size, bytes_max)
-    at = zstandard.frame_header_size(payload)
-    bound = 0
+    byte_position = zstandard.frame_header_size(payload)
+    output_bytes_max = 0
     for _ in _count_blocks_up_to_limit(bytes_max):
         # From the lowest bit up: is it the last block, its type (1: one byte, repeated), its size.
-        word = int.from_bytes(payload[at : at + 3], "little")
-        at += 3 + (1 if word >> 1 & 3 == 1 else word >> 3)
-        bound += zstandard.BLOCKSIZE_MAX
-        if word & 1 or at >= len(payload):
+        block_header = int.from_bytes(payload[byte_position : byte_position + 3], "little")
+        byte_position += 3 + (1 if block_header >> 1 & 3 == 1 else block_header >> 3)
+        output_bytes_max += zstandard.BLOCKSIZE_MAX
+        if block_header & 1 or byte_position >= len(payload):
             break
     _require_well_formed(
-        at + 4 * frame.has_checksum == len(payload), "the records are not one whole zstd frame"
+        byte_position + 4 * frame.has_checksum == len(payload),
+        "the records are not one whole zstd frame",
     )
-    return zstandard.decompress(payload, max_output_size=min(bound, bytes_max))
+    return zstandard.decompress(payload, max_output_size=min(output_bytes_max, bytes_max))
 
 
 def _count_blocks_up_to_limit(bytes_max: int) -> Iterator[int]:
@@ -144,6 +154,6 @@ def _check_size(size_bytes: int, bytes_max: int) -> None:
         )
 
 
-def _require_well_formed(condition: bool, otherwise: str) -> None:
+def _require_well_formed(condition: bool, error_message: str) -> None:
     if not condition:
-        raise MalformedPayload(otherwise)
+        raise MalformedPayload(error_message)

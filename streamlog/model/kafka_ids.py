@@ -28,5 +28,9 @@ def native_cluster_id(text: str, uuid: bytes) -> str | None:
     """
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", text):
         return None
-    found = urlsafe_b64decode(text + "==")
-    return found.hex() if uuid[:8] == topic_uuid(int.from_bytes(found), 0)[:8] else None
+    cluster_id_bytes = urlsafe_b64decode(text + "==")
+    return (
+        cluster_id_bytes.hex()
+        if uuid[:8] == topic_uuid(int.from_bytes(cluster_id_bytes), 0)[:8]
+        else None
+    )

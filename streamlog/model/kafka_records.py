@@ -51,8 +51,8 @@ def records_of(header: BatchHeader, payload: bytes) -> Iterator[Record]:
     Raises MalformedPayload.
     """
     if header.version == KAFKA_FORMAT_VERSION:
-        found = read_kafka_records(decompress(payload, header.codec))
-        return (_to_native_record(record, record.offset_delta) for record, _ in found)
+        kafka_records = read_kafka_records(decompress(payload, header.codec))
+        return (_to_native_record(record, record.offset_delta) for record, _ in kafka_records)
     size_bytes = header.uncompressed_bytes
     records = decode_payload(payload, header.codec, size_bytes, new_decompressor()).records
     for record, offset_delta in zip(records, offset_deltas(header, records), strict=False):
@@ -69,96 +69,107 @@ def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
         for record in records_of(header, payload):
             yield record.offset_delta, record.timestamp_delta_ms
         return
-    plain = decompress(payload, header.codec)
-    at = 0
-    for number in range(header.record_count):
-        size, start = _read_varint(plain, at)
-        yield number, _read_varint(plain, start + 1)[0]
-        at = start + size
+    encoded_records = decompress(payload, header.codec)
+    byte_position = 0
+    for offset_delta in range(header.record_count):
+        size, start = _read_varint(encoded_records, byte_position)
+        yield offset_delta, _read_varint(encoded_records, start + 1)[0]
+        byte_position = start + size
 
 
-def read_kafka_records(plain: bytes, at: int = 0) -> Iterator[tuple[KafkaRecord, int]]:
-    """Yield each record from position `at` on, with the position after it. Raises MalformedPayload."""
-    while at < len(plain):
-        size, start = _read_varint(plain, at)
-        attributes, at = _read_varint(plain, start)
+def read_kafka_records(
+    encoded_records: bytes, byte_position: int = 0
+) -> Iterator[tuple[KafkaRecord, int]]:
+    """Yield each record from `byte_position` on, with the position after it. Raises MalformedPayload."""
+    while byte_position < len(encoded_records):
+        size, start = _read_varint(encoded_records, byte_position)
+        attributes, byte_position = _read_varint(encoded_records, start)
         if attributes:
-            raise MalformedPayload(f"a record has the attributes {plain[start]:#x}, allowed is 0")
-        timestamp_delta_ms, at = _read_varint(plain, at)
-        offset_delta, at = _read_varint(plain, at)
-        key, at = _read_bytes(plain, at)
-        value, at = _read_bytes(plain, at)
-        count, at = _read_varint(plain, at)
-        if not 0 <= count <= KAFKA_HEADERS_MAX:
             raise MalformedPayload(
-                f"a record has {count} headers, allowed are 0 to {KAFKA_HEADERS_MAX}"
+                f"a record has the attributes {encoded_records[start]:#x}, allowed is 0"
+            )
+        timestamp_delta_ms, byte_position = _read_varint(encoded_records, byte_position)
+        offset_delta, byte_position = _read_varint(encoded_records, byte_position)
+        key, byte_position = _read_bytes(encoded_records, byte_position)
+        value, byte_position = _read_bytes(encoded_records, byte_position)
+        header_count, byte_position = _read_varint(encoded_records, byte_position)
+        if not 0 <= header_count <= KAFKA_HEADERS_MAX:
+            raise MalformedPayload(
+                f"a record has {header_count} headers, allowed are 0 to {KAFKA_HEADERS_MAX}"
             )
         headers = []
-        for _ in range(count):
-            name, at = _read_bytes(plain, at)
-            content, at = _read_bytes(plain, at)
+        for _ in range(header_count):
+            name, byte_position = _read_bytes(encoded_records, byte_position)
+            header_value, byte_position = _read_bytes(encoded_records, byte_position)
             if name is None:
                 raise MalformedPayload("a header's name is null; it may be empty, but not null")
-            headers.append((name.decode(errors="replace"), content))
-        if at - start != size:
-            raise MalformedPayload(f"a record of {at - start} bytes says that it has {size}")
-        yield KafkaRecord(offset_delta, timestamp_delta_ms, key, value, headers), at
+            headers.append((name.decode(errors="replace"), header_value))
+        if byte_position - start != size:
+            raise MalformedPayload(
+                f"a record of {byte_position - start} bytes says that it has {size}"
+            )
+        yield KafkaRecord(offset_delta, timestamp_delta_ms, key, value, headers), byte_position
 
 
-def check_kafka_records(plain: bytes, count: int) -> tuple[int, int]:
+def check_kafka_records(encoded_records: bytes, count: int) -> tuple[int, int]:
     """Validate the records, and return their smallest and largest timestamp delta.
 
     Raises MalformedPayload unless there are exactly `count` records, numbered from 0. `count` must
     be at least 1.
     """
-    found = 0
-    least = 2**63
-    greatest = -(2**63)
-    for record, _ in read_kafka_records(plain):
-        if found == count:
+    parsed_count = 0
+    min_delta_ms = 2**63
+    max_delta_ms = -(2**63)
+    for record, _ in read_kafka_records(encoded_records):
+        if parsed_count == count:
             raise MalformedPayload(f"the batch says {count} records, and has more")
-        if record.offset_delta != found:
+        if record.offset_delta != parsed_count:
             raise MalformedPayload(
-                f"record {found} has the offset delta {record.offset_delta}, it must be {found}"
+                f"record {parsed_count} has the offset delta {record.offset_delta}, it must be {parsed_count}"
             )
-        found += 1
-        least = min(least, record.timestamp_delta_ms)
-        greatest = max(greatest, record.timestamp_delta_ms)
-    if found != count:
-        raise MalformedPayload(f"the batch says {count} records, and has {found}")
-    return least, greatest
+        parsed_count += 1
+        min_delta_ms = min(min_delta_ms, record.timestamp_delta_ms)
+        max_delta_ms = max(max_delta_ms, record.timestamp_delta_ms)
+    if parsed_count != count:
+        raise MalformedPayload(f"the batch says {count} records, and has {parsed_count}")
+    return min_delta_ms, max_delta_ms
 
 
-def kafka_to_native(plain: bytes, start: int) -> tuple[bytes, int, int, int]:
+def kafka_to_native(encoded_records: bytes, start: int) -> tuple[bytes, int, int, int]:
     """Convert validated Kafka records, from byte `start` on, until one native batch is full.
 
     Return the serialized RecordSet, the number of records, their largest timestamp delta, and the byte
     position after them. The offset deltas are renumbered from 0.
     """
     records: list[Record] = []
-    for record, end in read_kafka_records(plain, start):
+    for record, end in read_kafka_records(encoded_records, start):
         records.append(_to_native_record(record, len(records)))
         if len(records) == RECORDS_PER_BATCH_MAX or end - start >= CONVERSION_CHUNK_BYTES:
             break
-    greatest = max(each.timestamp_delta_ms for each in records)
-    return RecordSet(records=records).SerializeToString(), len(records), greatest, end
+    max_delta_ms = max(native_record.timestamp_delta_ms for native_record in records)
+    return RecordSet(records=records).SerializeToString(), len(records), max_delta_ms, end
 
 
-def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> bytes:
+def native_to_kafka(serialized_records: bytes, header: BatchHeader | None = None) -> bytes:
     """Convert a serialized native RecordSet to Kafka's record encoding. Raises MalformedPayload.
 
     The offset deltas are 0, 1, 2 and so on, unless `header` says that the batch has gaps between offsets.
     """
-    parts: list[bytes] = []
-    records = decode_payload(serialized, CODEC_NONE, len(serialized), new_decompressor()).records
+    encoded_records: list[bytes] = []
+    records = decode_payload(
+        serialized_records, CODEC_NONE, len(serialized_records), new_decompressor()
+    ).records
     deltas = offset_deltas(header, records) if header else range(len(records))
-    for number, record in zip(deltas, records, strict=False):
+    for offset_delta, record in zip(deltas, records, strict=False):
         key = record.key if record.HasField("key") else None
         value = record.value if record.HasField("value") else None
-        headers = [(h.name, h.value if h.HasField("value") else None) for h in record.headers]
-        converted = KafkaRecord(number, record.timestamp_delta_ms, key, value, headers)
-        parts.append(encode_kafka_record(converted))
-    return b"".join(parts)
+        headers = [
+            (record_header.name, record_header.value if record_header.HasField("value") else None)
+            for record_header in record.headers
+        ]
+        kafka_record = KafkaRecord(offset_delta, record.timestamp_delta_ms, key, value, headers)
+        encoded_records.append(encode_kafka_record(kafka_record))
+    return b"".join(encoded_records)
 
 
 def encode_kafka_record(record: KafkaRecord) -> bytes:
@@ -186,27 +197,29 @@ def _to_native_record(record: KafkaRecord, offset_delta: int) -> Record:
     )
 
 
-def _read_varint(plain: bytes, at: int) -> tuple[int, int]:
+def _read_varint(encoded_records: bytes, byte_position: int) -> tuple[int, int]:
     number = shift = 0
-    for byte in plain[at : at + 10]:
+    for byte in encoded_records[byte_position : byte_position + 10]:
         number |= (byte & 0x7F) << shift
         if byte < 0x80:
             if shift and (not byte or number >> 64):
                 break
-            return number >> 1 ^ -(number & 1), at + 1 + shift // 7
+            return number >> 1 ^ -(number & 1), byte_position + 1 + shift // 7
         shift += 7
     raise MalformedPayload(
-        f"the varint at byte {at} of the records is cut short, padded or too long"
+        f"the varint at byte {byte_position} of the records is cut short, padded or too long"
     )
 
 
-def _read_bytes(plain: bytes, at: int) -> tuple[bytes | None, int]:
-    size, at = _read_varint(plain, at)
+def _read_bytes(encoded_records: bytes, byte_position: int) -> tuple[bytes | None, int]:
+    size, byte_position = _read_varint(encoded_records, byte_position)
     if size == -1:
-        return None, at
-    if not 0 <= size <= len(plain) - at:
-        raise MalformedPayload(f"a field says {size} bytes, and {len(plain) - at} are left")
-    return plain[at : at + size], at + size
+        return None, byte_position
+    if not 0 <= size <= len(encoded_records) - byte_position:
+        raise MalformedPayload(
+            f"a field says {size} bytes, and {len(encoded_records) - byte_position} are left"
+        )
+    return encoded_records[byte_position : byte_position + size], byte_position + size
 
 
 def _sized(content: bytes | None) -> bytes:

@@ -95,10 +95,10 @@ def has_supported_signature(certificate: bytes) -> bool:
 
 def why_tls_key_is_unsupported(certificate: bytes) -> str:
     """Return why a server or a client cannot use this certificate's key, or "" if it can."""
-    if (found := key_type(certificate)) in ENDPOINT_KEY_TYPES:
+    if (key_type_name := key_type(certificate)) in ENDPOINT_KEY_TYPES:
         return ""
     return (
-        f"has a key of the type {found}, which the TLS library of gRPC cannot use; the supported"
+        f"has a key of the type {key_type_name}, which the TLS library of gRPC cannot use; the supported"
         f" key types are {ENDPOINT_KEY_TYPES_TEXT}"
     )
 

@@ -17,9 +17,11 @@ def contains(bounds: Sequence[int], offset: int) -> bool:
 def add(bounds: list[int], start: int, end: int) -> None:
     """Add the offsets [start, end) to the ranges in `bounds`, a list [start, end, start, ...]."""
     if start < end:
-        left = bisect_left(bounds, start)
-        right = bisect_right(bounds, end)
-        bounds[left:right] = [start] * (left % 2 == 0) + [end] * (right % 2 == 0)
+        start_index = bisect_left(bounds, start)
+        end_index = bisect_right(bounds, end)
+        bounds[start_index:end_index] = [start] * (start_index % 2 == 0) + [end] * (
+            end_index % 2 == 0
+        )
 
 
 def below(bounds: Sequence[int], end: int) -> list[int]:

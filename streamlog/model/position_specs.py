@@ -87,23 +87,24 @@ def parse_time_ms(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> 
     A Unix timestamp needs a leading @, because a bare number means an offset. Raises ValueError if the
     text is not a time, or is outside the years 1970 to 9999.
     """
-    written = text.removeprefix("@")
-    found: int | None = None
-    if ago := RELATIVE_TIME_PATTERN.fullmatch(written):
-        found = now_ms - sum(
-            int(number) * _UNIT_MS[unit] for number, unit in _DURATION_PART_PATTERN.findall(ago[1])
+    time_text = text.removeprefix("@")
+    time_ms: int | None = None
+    if relative_match := RELATIVE_TIME_PATTERN.fullmatch(time_text):
+        time_ms = now_ms - sum(
+            int(number) * _UNIT_MS[unit]
+            for number, unit in _DURATION_PART_PATTERN.findall(relative_match[1])
         )
     elif text == "@now":
-        found = now_ms
-    elif re.fullmatch(r"[0-9]+", written):
-        found = int(written) if text.startswith("@") else None
+        time_ms = now_ms
+    elif re.fullmatch(r"[0-9]+", time_text):
+        time_ms = int(time_text) if text.startswith("@") else None
     else:
         with suppress(ValueError, OverflowError):
-            moment = datetime.fromisoformat(written)
-            found = int((moment if moment.tzinfo else add_zone(moment)).timestamp() * 1_000)
-    if found is None or not 0 <= found <= TIME_MS_MAX:
+            moment = datetime.fromisoformat(time_text)
+            time_ms = int((moment if moment.tzinfo else add_zone(moment)).timestamp() * 1_000)
+    if time_ms is None or not 0 <= time_ms <= TIME_MS_MAX:
         raise ValueError(f"{field} {text!r} is not a time. Use {TIME_FORMS_HELP}")
-    return found
+    return time_ms
 
 
 def clamp_offset(offset: int, bounds: tuple[int, int]) -> int:
@@ -130,16 +131,19 @@ class PositionRange:
 
 
 def check_offset_in_range(
-    place: PositionSpec, bounds: Mapping[tuple[str, int], tuple[int, int]]
+    position: PositionSpec, bounds: Mapping[tuple[str, int], tuple[int, int]]
 ) -> None:
     """Raise CommandFailed if the user asked for an offset that is outside every partition's log.
 
     `bounds` has the start and end offset of each partition. Other kinds of position are not checked.
     """
-    if place.kind != "offset" or not bounds:
+    if position.kind != "offset" or not bounds:
         return
-    if not any(start <= place.number <= end for start, end in bounds.values()):
-        ranges = [f"{t}/{p} has {start} to {end}" for (t, p), (start, end) in bounds.items()]
+    if not any(start <= position.number <= end for start, end in bounds.values()):
+        ranges = [
+            f"{topic}/{partition} has {start} to {end}"
+            for (topic, partition), (start, end) in bounds.items()
+        ]
         if len(ranges) > RANGES_SHOWN_MAX:
             ranges[RANGES_SHOWN_MAX:] = ["..."]
-        raise CommandFailed(f"offset {place.number} is out of range: {', '.join(ranges)}")
+        raise CommandFailed(f"offset {position.number} is out of range: {', '.join(ranges)}")

@@ -26,9 +26,9 @@ def settings_for_purpose(purpose: str, *, is_known: bool) -> dict[str, str]:
 
     `is_known` says whether all nodes know the setting `purpose`.
     """
-    kept = {"retention.ms": "-1", "retention.bytes": "-1"}
-    kept["segment.bytes"] = str(_SEGMENT_BYTES_BY_PURPOSE[purpose])
-    return kept | {PURPOSE: purpose} if is_known else kept
+    settings = {"retention.ms": "-1", "retention.bytes": "-1"}
+    settings["segment.bytes"] = str(_SEGMENT_BYTES_BY_PURPOSE[purpose])
+    return settings | {PURPOSE: purpose} if is_known else settings
 
 
 def infer_purpose(name: str, config: TopicConfig) -> str:
@@ -60,5 +60,7 @@ def without_inferable_purpose(name: str, settings: Mapping[str, str]) -> dict[st
 
     Older releases, which do not know `purpose`, can then accept the settings.
     """
-    rest = {key: text for key, text in settings.items() if key != PURPOSE}
-    return rest if with_inferred_purpose(name, rest) == settings else {**settings}
+    other_settings = {key: text for key, text in settings.items() if key != PURPOSE}
+    return (
+        other_settings if with_inferred_purpose(name, other_settings) == settings else {**settings}
+    )

@@ -64,13 +64,13 @@ def check_filter(record_filter: RecordFilter) -> None:
             f"the key pattern {record_filter.key_pattern[:255]!r}; allowed are {KEY_WORDS_MAX} words between"
             " dots, with * only at the end of a word"
         )
-    for each in conditions:
-        least, most = _range_bounds(each.range)
-        if not each.name:
+    for condition in conditions:
+        minimum, maximum = _range_bounds(condition.range)
+        if not condition.name:
             raise _invalid_filter_error("a condition without the name of a header")
-        if not least <= most:
+        if not minimum <= maximum:
             raise _invalid_filter_error(
-                f"the range {least} to {most} for {each.name[:255]!r}, which is empty"
+                f"the range {minimum} to {maximum} for {condition.name[:255]!r}, which is empty"
             )
 
 
@@ -81,12 +81,14 @@ def passes_filter(record_filter: RecordFilter, record: Record) -> bool:
             not record_filter.key_pattern
             or _key_matches(record_filter.key_pattern.encode(), record.key)
         )
-        and all(_header_condition_holds(each, record) for each in record_filter.all_of)
+        and all(_header_condition_holds(condition, record) for condition in record_filter.all_of)
         and (
             not record_filter.any_of
-            or any(_header_condition_holds(each, record) for each in record_filter.any_of)
+            or any(_header_condition_holds(condition, record) for condition in record_filter.any_of)
         )
-        and not any(_header_condition_holds(each, record) for each in record_filter.none_of)
+        and not any(
+            _header_condition_holds(condition, record) for condition in record_filter.none_of
+        )
     )
 
 
@@ -114,16 +116,24 @@ def indexable_conditions(
     they do not capture all of a key pattern.
     """
     parts = record_filter.key_pattern.encode().split(b".") if record_filter.key_pattern else []
-    gaps = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
-    required = []
+    hash_indexes = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
+    required_conditions = []
     for index, part in enumerate(parts):
-        subject = index if index < gaps[0] else index - len(parts) if index > gaps[-1] else None
+        subject = (
+            index
+            if index < hash_indexes[0]
+            else index - len(parts)
+            if index > hash_indexes[-1]
+            else None
+        )
         if part not in (b"#", b"*"):
             kind = ComparisonKind.PREFIX if part.endswith(b"*") else ComparisonKind.EQUAL
-            required.append(FilterCondition(kind, subject, part.removesuffix(b"*")))
-    required += map(_to_filter_condition, record_filter.all_of)
-    required += (_to_filter_condition(each, is_negated=True) for each in record_filter.none_of)
-    return required, list(map(_to_filter_condition, record_filter.any_of))
+            required_conditions.append(FilterCondition(kind, subject, part.removesuffix(b"*")))
+    required_conditions += map(_to_filter_condition, record_filter.all_of)
+    required_conditions += (
+        _to_filter_condition(condition, is_negated=True) for condition in record_filter.none_of
+    )
+    return required_conditions, list(map(_to_filter_condition, record_filter.any_of))
 
 
 def parse_number(value: bytes) -> float | None:
@@ -131,23 +141,27 @@ def parse_number(value: bytes) -> float | None:
     return float(value) if len(value) <= NUMBER_BYTES_MAX and _DECIMAL.fullmatch(value) else None
 
 
-def _to_filter_condition(of: HeaderCondition, *, is_negated: bool = False) -> FilterCondition:
-    match of.WhichOneof("test"):
+def _to_filter_condition(
+    condition: HeaderCondition, *, is_negated: bool = False
+) -> FilterCondition:
+    match condition.WhichOneof("test"):
         case "equals":
             return FilterCondition(
-                ComparisonKind.NOT_EQUAL if is_negated else ComparisonKind.EQUAL, of.name, of.equals
+                ComparisonKind.NOT_EQUAL if is_negated else ComparisonKind.EQUAL,
+                condition.name,
+                condition.equals,
             )
         case "range":
             return FilterCondition(
                 ComparisonKind.OUTSIDE if is_negated else ComparisonKind.WITHIN,
-                of.name,
-                _range_bounds(of.range),
+                condition.name,
+                _range_bounds(condition.range),
             )
         case _:  # A header exists if its value has the empty prefix.
             return FilterCondition(
                 ComparisonKind.NOT_PREFIX if is_negated else ComparisonKind.PREFIX,
-                of.name,
-                of.prefix,
+                condition.name,
+                condition.prefix,
             )
 
 
@@ -157,15 +171,19 @@ def _split_key(key: bytes) -> list[bytes]:
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:
     words = _split_key(key)
-    reached = [0]  # The numbers of words that the pattern so far can match, ascending.
+    matched_word_counts = [0]  # The numbers of words that the pattern so far can match, ascending.
     for part in pattern.split(b"."):
         if part == b"#":
-            reached = list(range(reached[0], len(words) + 1))
+            matched_word_counts = list(range(matched_word_counts[0], len(words) + 1))
         elif not (
-            reached := [n + 1 for n in reached if n < len(words) and _word_matches(part, words[n])]
+            matched_word_counts := [
+                count + 1
+                for count in matched_word_counts
+                if count < len(words) and _word_matches(part, words[count])
+            ]
         ):
             return False
-    return reached[-1] == len(words)
+    return matched_word_counts[-1] == len(words)
 
 
 def _word_matches(part: bytes, word: bytes) -> bool:
@@ -187,13 +205,15 @@ def _header_condition_holds(condition: HeaderCondition, record: Record) -> bool:
             return bool(values)
 
 
-def _is_number_in_range(value: bytes, least: float, most: float) -> bool:
-    return (number := parse_number(value)) is not None and least <= number <= most
+def _is_number_in_range(value: bytes, minimum: float, maximum: float) -> bool:
+    return (number := parse_number(value)) is not None and minimum <= number <= maximum
 
 
-def _range_bounds(of: NumberRange) -> NumberBounds:
-    return of.least if of.HasField("least") else -inf, of.most if of.HasField("most") else inf
+def _range_bounds(number_range: NumberRange) -> NumberBounds:
+    return number_range.least if number_range.HasField(
+        "least"
+    ) else -inf, number_range.most if number_range.HasField("most") else inf
 
 
-def _invalid_filter_error(what: str) -> StreamlogError:
-    return StreamlogError(Reason.INVALID_REQUEST, f"a filter has {what}")
+def _invalid_filter_error(problem: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, f"a filter has {problem}")

@@ -95,19 +95,21 @@ def encode_payload(
 
 
 def compress_serialized_records(
-    plain: bytes, compressor: zstandard.ZstdCompressor | None
+    serialized_records: bytes, compressor: zstandard.ZstdCompressor | None
 ) -> EncodedPayload:
     """Compress a serialized RecordSet if a compressor is given and that saves space.
 
     Raises ValueError above 64 MiB.
     """
-    if len(plain) > PAYLOAD_BYTES_MAX:
-        raise ValueError(f"record set of {len(plain)} bytes, at most {PAYLOAD_BYTES_MAX}")
-    if compressor is not None and len(plain) >= COMPRESS_FROM_BYTES:
-        packed = compressor.compress(plain)
-        if len(packed) < len(plain):
-            return EncodedPayload(CODEC_ZSTD, packed, len(plain))
-    return EncodedPayload(CODEC_NONE, plain, len(plain))
+    if len(serialized_records) > PAYLOAD_BYTES_MAX:
+        raise ValueError(
+            f"record set of {len(serialized_records)} bytes, at most {PAYLOAD_BYTES_MAX}"
+        )
+    if compressor is not None and len(serialized_records) >= COMPRESS_FROM_BYTES:
+        compressed_records = compressor.compress(serialized_records)
+        if len(compressed_records) < len(serialized_records):
+            return EncodedPayload(CODEC_ZSTD, compressed_records, len(serialized_records))
+    return EncodedPayload(CODEC_NONE, serialized_records, len(serialized_records))
 
 
 def decompress_payload(
@@ -126,16 +128,16 @@ def decompress_payload(
             f"uncompressed_bytes is {uncompressed_bytes}, allowed are 0 to {PAYLOAD_BYTES_MAX}"
         )
     if codec == CODEC_NONE:
-        plain = payload
+        serialized_records = payload
     elif codec == CODEC_ZSTD:
-        plain = _decompress_zstd(payload, uncompressed_bytes, decompressor)
+        serialized_records = _decompress_zstd(payload, uncompressed_bytes, decompressor)
     else:
         raise MalformedPayload(f"codec is {codec}, allowed are {CODEC_NONE} and {CODEC_ZSTD}")
-    if len(plain) != uncompressed_bytes:
+    if len(serialized_records) != uncompressed_bytes:
         raise MalformedPayload(
-            f"the payload holds {len(plain)} bytes, uncompressed_bytes says {uncompressed_bytes}"
+            f"the payload holds {len(serialized_records)} bytes, uncompressed_bytes says {uncompressed_bytes}"
         )
-    return plain
+    return serialized_records
 
 
 def _decompress_zstd(
@@ -178,45 +180,52 @@ def decode_payload(
     `spare_headers` is how many headers beyond the limit per record are tolerated in total. Pass 0 for a
     payload that a native producer has just sent.
     """
-    plain = decompress_payload(payload, codec, uncompressed_bytes, decompressor)
+    serialized_records = decompress_payload(payload, codec, uncompressed_bytes, decompressor)
     try:
-        _check_record_and_header_counts(plain, spare_headers)
-        return record_pb2.RecordSet.FromString(plain)
+        _check_record_and_header_counts(serialized_records, spare_headers)
+        return record_pb2.RecordSet.FromString(serialized_records)
     except DecodeError as error:
         raise MalformedPayload(f"the payload is not a RecordSet: {error}") from None
 
 
-def _check_record_and_header_counts(plain: bytes, spare_headers: int) -> None:
+def _check_record_and_header_counts(serialized_records: bytes, spare_headers: int) -> None:
     """Raise MalformedPayload if a payload has so many records or headers that parsing takes gigabytes.
 
     An ordinary payload passes a quick test, without any work per record.
     """
-    if len(plain) <= 2 * _UNCHECKED_MESSAGES_MAX:
+    if len(serialized_records) <= 2 * _UNCHECKED_MESSAGES_MAX:
         return
-    if len(plain) - len(plain.translate(None, _MESSAGE_TAGS)) <= _UNCHECKED_MESSAGES_MAX:
+    if (
+        len(serialized_records) - len(serialized_records.translate(None, _MESSAGE_TAGS))
+        <= _UNCHECKED_MESSAGES_MAX
+    ):
         return
-    for record in _iterate_field_values(plain, RECORDS_PER_BATCH_MAX, "records"):
+    for record in _iterate_field_values(serialized_records, RECORDS_PER_BATCH_MAX, "records"):
         if len(record) >= _SCAN_RECORD_FROM_BYTES:
             fields = _iterate_field_values(
                 record, 2 * HEADERS_MAX + spare_headers, "fields in a record"
             )
             spare_headers -= max(0, sum(1 for _ in fields) - 2 * HEADERS_MAX)
             continue
-        count = len(record_pb2.Record.FromString(record).headers)
-        most = HEADERS_MAX + spare_headers
-        if count > most:
-            raise MalformedPayload(f"a record has {count} headers, at most {most}")
-        spare_headers -= max(0, count - HEADERS_MAX)
+        header_count = len(record_pb2.Record.FromString(record).headers)
+        header_count_max = HEADERS_MAX + spare_headers
+        if header_count > header_count_max:
+            raise MalformedPayload(
+                f"a record has {header_count} headers, at most {header_count_max}"
+            )
+        spare_headers -= max(0, header_count - HEADERS_MAX)
 
 
-def _iterate_field_values(message: bytes, count_max: int, what: str) -> Iterator[bytes]:
+def _iterate_field_values(
+    message: bytes, count_max: int, field_description: str
+) -> Iterator[bytes]:
     end = 0
     for _ in range(count_max):
         _, start, end = read_field(message, end)
         yield message[start:end]
         if end >= len(message):
             return
-    raise MalformedPayload(f"the payload has more than {count_max} {what}")
+    raise MalformedPayload(f"the payload has more than {count_max} {field_description}")
 
 
 def read_field(content: bytes, position: int) -> tuple[int, int, int]:
@@ -265,13 +274,13 @@ def batch_draft_from_values(
             record_pb2.Record(value=value, offset_delta=delta) for delta, value in enumerate(values)
         ]
     )
-    encoded = encode_payload(record_set, compressor)
+    encoded_payload = encode_payload(record_set, compressor)
     return draft_of_payload(
-        encoded.payload,
+        encoded_payload.payload,
         topic_id=topic_id,
         partition=partition,
         record_count=len(values),
         timestamp_ms=timestamp_ms,
-        codec=encoded.codec,
-        uncompressed_bytes=encoded.uncompressed_bytes,
+        codec=encoded_payload.codec,
+        uncompressed_bytes=encoded_payload.uncompressed_bytes,
     )

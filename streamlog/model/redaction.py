@@ -115,21 +115,23 @@ def _redact_url_password_with_spaces(login: re.Match[str]) -> str:
 
 
 def _redact_go_dsn_password(word: re.Match[str]) -> str:
-    user, _, rest = word[0].partition(":")
-    end = max((address.start() for address in _GO_DSN_ADDRESS.finditer(rest)), default=0)
-    is_url = rest.startswith(("//", "\\/\\/")) or user.endswith("jdbc")
-    if not end or is_url or rest.endswith(REDACTED, 0, end):
+    user, _, text_after_user = word[0].partition(":")
+    password_end = max(
+        (address.start() for address in _GO_DSN_ADDRESS.finditer(text_after_user)), default=0
+    )
+    is_url = text_after_user.startswith(("//", "\\/\\/")) or user.endswith("jdbc")
+    if not password_end or is_url or text_after_user.endswith(REDACTED, 0, password_end):
         return word[0]
-    return f"{user}:{REDACTED}{rest[end:]}"
+    return f"{user}:{REDACTED}{text_after_user[password_end:]}"
 
 
 def _redact_url_login(url: re.Match[str]) -> str:
-    separator, rest = url.groups()
-    authority = _AUTHORITY.findall(rest[: rest.rfind("@") + 1])[0]
+    separator, text_after_scheme = url.groups()
+    authority = _AUTHORITY.findall(text_after_scheme[: text_after_scheme.rfind("@") + 1])[0]
     if not authority or ("@" not in authority and _HOST_AND_PORT.fullmatch(authority)):
         return url[0]  # Any "@" belongs to the path or the query.
     if authority == "USER@":
         return url[0]  # This is how messages describe the form of a URL.
     # People forget to escape "@", "/", "?" and "#" in a password, so it may reach to the last "@".
-    login_end = rest.rfind("@") if ":" in authority else authority.rfind("@")
-    return f"{separator}{REDACTED}{rest[login_end:]}"
+    login_end = text_after_scheme.rfind("@") if ":" in authority else authority.rfind("@")
+    return f"{separator}{REDACTED}{text_after_scheme[login_end:]}"

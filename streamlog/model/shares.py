@@ -30,21 +30,21 @@ def limit_with_reserve(limit: int) -> int:
     return limit + limit // RESERVE_DIVISOR
 
 
-def available_to_user(limit: int, used: int, held: int) -> int:
+def available_to_user(limit: int, total_usage: int, user_usage: int) -> int:
     """Return how much more of a resource with a shared `limit` one user may take, which may be 0.
 
-    `used` is what all users hold together, and `held` is this user's part of it.
+    `total_usage` is what all users hold together, and `user_usage` is this user's part of it.
     """
-    return max(0, limit - used, (limit_with_reserve(limit) - used - held) // 2)
+    return max(0, limit - total_usage, (limit_with_reserve(limit) - total_usage - user_usage) // 2)
 
 
-def total_capped_per_user(limit: int, holdings: Iterable[int]) -> int:
+def total_capped_per_user(limit: int, user_usages: Iterable[int]) -> int:
     """Return the total that all users hold of a shared resource, counting at most `limit` per user.
 
     Pass it to `available_to_user` where a user can exceed the limit without a check. That user's excess
     then does not use up the reserve that is kept for others.
     """
-    return sum(min(held, limit) for held in holdings)
+    return sum(min(user_usage, limit) for user_usage in user_usages)
 
 
 def limit_for_hard_maximum(maximum: int) -> int:
@@ -52,14 +52,14 @@ def limit_for_hard_maximum(maximum: int) -> int:
     return maximum - maximum // (RESERVE_DIVISOR + 1)
 
 
-def describe_user_share(user: str, held: int) -> str:
+def describe_user_share(user: str, user_usage: int) -> str:
     """Return text to append to a "limit reached" error, which says how much the user holds.
 
     It is empty for a caller without a login.
     """
     if user == ANONYMOUS:
         return ""
-    return f" ({user} holds {held:,}, and the reserve is kept for users who hold less)"
+    return f" ({user} holds {user_usage:,}, and the reserve is kept for users who hold less)"
 
 
 class SharedLimit:
@@ -91,10 +91,10 @@ class SharedLimit:
     def available_to(self, user: str) -> int:
         """Return how much more of the limited resource the user may take now."""
         limit = self.limit
-        used = self.used
-        if used > limit:
-            used = total_capped_per_user(limit, self._held_by_user.values())
-        return available_to_user(limit, used, self.held_by(user))
+        total_usage = self.used
+        if total_usage > limit:
+            total_usage = total_capped_per_user(limit, self._held_by_user.values())
+        return available_to_user(limit, total_usage, self.held_by(user))
 
     def may_take(self, user: str, amount: int = 1) -> bool:
         """Return whether the user may take this amount now."""
@@ -103,8 +103,8 @@ class SharedLimit:
     def take(self, user: str, amount: int = 1) -> None:
         """Count the amount as held by the user. This does not check the limit: call `may_take` first."""
         self.used += amount
-        if held := self._held_by_user.get(user, 0) + amount:
-            self._held_by_user[user] = held
+        if user_usage := self._held_by_user.get(user, 0) + amount:
+            self._held_by_user[user] = user_usage
         else:
             self._held_by_user.pop(user, None)
 

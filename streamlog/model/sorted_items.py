@@ -28,8 +28,8 @@ class SortedItems(Generic[Item]):
     @classmethod
     def of(cls, key: Callable[[Item], Any], items: Iterable[Item]) -> SortedItems[Item]:
         """Build a collection from items in any order."""
-        ordered = sorted(items, key=key)
-        return cls(key, _split_into_chunks(ordered), len(ordered))
+        sorted_items = sorted(items, key=key)
+        return cls(key, _split_into_chunks(sorted_items), len(sorted_items))
 
     def __len__(self) -> int:
         return self._count
@@ -46,13 +46,13 @@ class SortedItems(Generic[Item]):
         number, start, end = self._locate(key)
         return self._chunks[number][start] if start < end else None
 
-    def with_item(self, item: Item) -> SortedItems[Item]:
+    def with_item(self, new_item: Item) -> SortedItems[Item]:
         """Return a copy with the item, which replaces any item with the same key."""
-        return self._with_key_replaced(self._key(item), [item])
+        return self._with_key_replaced(self._key(new_item), [new_item])
 
-    def without(self, item: Item) -> SortedItems[Item]:
+    def without(self, item_to_remove: Item) -> SortedItems[Item]:
         """Return a copy without the item that has this item's key."""
-        return self._with_key_replaced(self._key(item), [])
+        return self._with_key_replaced(self._key(item_to_remove), [])
 
     def _locate(self, key: Any) -> tuple[int, int, int]:
         """Return (chunk index, start, end) of the item with this key.
@@ -64,20 +64,22 @@ class SortedItems(Generic[Item]):
         start = bisect_left(chunk, key, key=self._key)
         return number, start, start + (start < len(chunk) and self._key(chunk[start]) == key)
 
-    def _with_key_replaced(self, key: object, items: list[Item]) -> SortedItems[Item]:
-        number, start, end = self._locate(key)
+    def _with_key_replaced(self, key: object, replacement_items: list[Item]) -> SortedItems[Item]:
+        chunk_index, start, end = self._locate(key)
         chunks = self._chunks.copy()
-        chunk = self._chunks[number].copy()
-        chunk[start:end] = items
-        if len(chunk) < CHUNK_ITEMS and number + 1 < len(chunks):
-            chunk += chunks.pop(number + 1)
-        chunks[number : number + 1] = _split_into_chunks(chunk) if chunk or not number else []
-        return SortedItems(self._key, chunks, self._count + len(items) - (end - start))
+        chunk = self._chunks[chunk_index].copy()
+        chunk[start:end] = replacement_items
+        if len(chunk) < CHUNK_ITEMS and chunk_index + 1 < len(chunks):
+            chunk += chunks.pop(chunk_index + 1)
+        chunks[chunk_index : chunk_index + 1] = (
+            _split_into_chunks(chunk) if chunk or not chunk_index else []
+        )
+        return SortedItems(self._key, chunks, self._count + len(replacement_items) - (end - start))
 
 
-def _split_into_chunks(items: list[Item]) -> list[list[Item]]:
-    if len(items) < 2 * CHUNK_ITEMS:
-        return [items]
-    return _split_into_chunks(items[: len(items) // 2]) + _split_into_chunks(
-        items[len(items) // 2 :]
+def _split_into_chunks(sorted_items: list[Item]) -> list[list[Item]]:
+    if len(sorted_items) < 2 * CHUNK_ITEMS:
+        return [sorted_items]
+    return _split_into_chunks(sorted_items[: len(sorted_items) // 2]) + _split_into_chunks(
+        sorted_items[len(sorted_items) // 2 :]
     )

@@ -41,12 +41,15 @@ def offset_deltas(
     """
     if not is_sparse(header):
         return range(header.record_count)
-    deltas = [each.offset_delta for each in records]
+    deltas = [record.offset_delta for record in records]
     if len(deltas) != header.record_count:
         raise MalformedPayload(
             f"the batch says {header.record_count} records, and has {len(deltas)}"
         )
-    if any(a >= b for a, b in pairwise([-1, *deltas, header.last_offset_delta + 1])):
+    if any(
+        previous_delta >= delta
+        for previous_delta, delta in pairwise([-1, *deltas, header.last_offset_delta + 1])
+    ):
         raise MalformedPayload(
             f"the offset deltas must ascend, and lie between 0 and {header.last_offset_delta}"
         )

@@ -58,13 +58,17 @@ def encode(
     If the result would exceed BYTES_MAX, the longest texts are truncated.
     """
     values = dict(metadata or {})
-    encoded = _encode_untruncated(reason, message, values, retry_after_ms)
-    characters = max(map(len, (message, *values.values())))
-    while len(encoded) > BYTES_MAX and characters:
-        characters //= 2
-        cut = {key: _truncate(value, characters) for key, value in values.items()}
-        encoded = _encode_untruncated(reason, _truncate(message, characters), cut, retry_after_ms)
-    return encoded
+    encoded_status = _encode_untruncated(reason, message, values, retry_after_ms)
+    characters_max = max(map(len, (message, *values.values())))
+    while len(encoded_status) > BYTES_MAX and characters_max:
+        characters_max //= 2
+        truncated_metadata = {
+            key: _truncate(value, characters_max) for key, value in values.items()
+        }
+        encoded_status = _encode_untruncated(
+            reason, _truncate(message, characters_max), truncated_metadata, retry_after_ms
+        )
+    return encoded_status
 
 
 def _truncate(text: str, characters: int) -> str:
@@ -87,8 +91,8 @@ def _encode_untruncated(
         status.details.add(
             type_url=RETRY_INFO_URL, value=retry.SerializeToString(deterministic=True)
         )
-    encoded: bytes = status.SerializeToString(deterministic=True)
-    return encoded
+    encoded_status: bytes = status.SerializeToString(deterministic=True)
+    return encoded_status
 
 
 def decode(details: bytes) -> StatusDetails | None:

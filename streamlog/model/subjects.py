@@ -29,14 +29,16 @@ ENTRY_OVERHEAD_BYTES: Final = 1 << 10
 def check_subject_name(name: str) -> None:
     """Raise StreamlogError(INVALID_SUBJECT_NAME) unless a subject may have this name."""
     if not (0 < len(name) <= SUBJECT_CHARACTERS_MAX and name.isprintable()):
-        why = f"a name has 1 to {SUBJECT_CHARACTERS_MAX} printable characters"
+        explanation = f"a name has 1 to {SUBJECT_CHARACTERS_MAX} printable characters"
     elif name == ALL_SUBJECTS:
-        why = "this name stands for all subjects"
+        explanation = "this name stands for all subjects"
     elif name.startswith((":.", ":*:")):
-        why = "names of this form select a context, and contexts are not supported"
+        explanation = "names of this form select a context, and contexts are not supported"
     else:
         return
-    shown = name[:SUBJECT_CHARACTERS_MAX]
+    truncated_name = name[:SUBJECT_CHARACTERS_MAX]
     raise StreamlogError(
-        Reason.INVALID_SUBJECT_NAME, f"{shown!r} is not a valid subject: {why}", {"subject": shown}
+        Reason.INVALID_SUBJECT_NAME,
+        f"{truncated_name!r} is not a valid subject: {explanation}",
+        {"subject": truncated_name},
     )

@@ -46,15 +46,20 @@ def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
             needs to know exactly what is stored.
     """
 
-    def escape(found: re.Match[str]) -> str:
-        is_kept = found[0] in kept or _MEANINGFUL_INVISIBLE.match(found.string, found.start())
-        return found[0] if is_kept else _escape_character(found[0])
+    def escape(match: re.Match[str]) -> str:
+        is_kept = match[0] in kept or _MEANINGFUL_INVISIBLE.match(match.string, match.start())
+        return match[0] if is_kept else _escape_character(match[0])
 
-    decoded = text if isinstance(text, str) else text.decode(errors="backslashreplace")
-    shown = _CHARACTER_TO_ESCAPE.sub(escape, decoded)
-    if exact and not shown.isprintable():
-        return "".join(c if c.isprintable() or c in kept else _escape_character(c) for c in shown)
-    return shown
+    decoded_text = text if isinstance(text, str) else text.decode(errors="backslashreplace")
+    escaped_text = _CHARACTER_TO_ESCAPE.sub(escape, decoded_text)
+    if exact and not escaped_text.isprintable():
+        return "".join(
+            character
+            if character.isprintable() or character in kept
+            else _escape_character(character)
+            for character in escaped_text
+        )
+    return escaped_text
 
 
 def _escape_character(character: str) -> str:
@@ -93,19 +98,25 @@ def format_duration(duration_ms: float) -> str:
     return f"{duration_ms / 86_400_000:.1f} d"
 
 
-def similar_names(name: str, known: Sequence[str]) -> list[str]:
+def similar_names(name: str, known_names: Sequence[str]) -> list[str]:
     """Return up to three known names that resemble `name`, ignoring case, with the closest first."""
-    by_lower: dict[str, list[str]] = {}
-    for each in known:
-        by_lower.setdefault(each.lower(), []).append(each)
-    close = get_close_matches(name.lower(), by_lower, n=SUGGESTIONS_MAX)
-    return [each for lower in close for each in by_lower[lower]][:SUGGESTIONS_MAX]
+    names_by_lowercase: dict[str, list[str]] = {}
+    for known_name in known_names:
+        names_by_lowercase.setdefault(known_name.lower(), []).append(known_name)
+    close_matches = get_close_matches(name.lower(), names_by_lowercase, n=SUGGESTIONS_MAX)
+    return [
+        known_name
+        for lowercase_name in close_matches
+        for known_name in names_by_lowercase[lowercase_name]
+    ][:SUGGESTIONS_MAX]
 
 
 def join_first_few(names: Sequence[str]) -> str:
     """Join the first few names for an error message, and say how many more there are."""
-    more = len(names) - LISTED_NAMES_MAX
-    return ", ".join(names[:LISTED_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+    omitted_count = len(names) - LISTED_NAMES_MAX
+    return ", ".join(names[:LISTED_NAMES_MAX]) + (
+        f" and {omitted_count} more" if omitted_count > 0 else ""
+    )
 
 
 def bytes_as_json_field(field: str, value: bytes | None) -> dict[str, str | None]:

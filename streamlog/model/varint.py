@@ -9,12 +9,12 @@ def varint(value: int) -> bytes:
     """Encode an integer that is not negative."""
     if value < 0x80:
         return value.to_bytes()
-    encoded = bytearray()
+    encoded_value = bytearray()
     while value > 0x7F:
-        encoded.append(value & 0x7F | 0x80)
+        encoded_value.append(value & 0x7F | 0x80)
         value >>= 7
-    encoded.append(value)
-    return bytes(encoded)
+    encoded_value.append(value)
+    return bytes(encoded_value)
 
 
 def zigzag_varint(value: int) -> bytes:

@@ -110,39 +110,41 @@ class CallMeterAndLimiter:
     async def _handle_unary_call(
         self,
         handler: UnaryHandler,
-        counted: tuple[str, MethodCounters],
-        limit: int | None,
+        method_and_counters: tuple[str, MethodCounters],
+        message_bytes_max: int | None,
         call: IncomingCall,
         request: bytes,
     ) -> bytes:
-        counting = CountedCall(*counted, self._clock, self._counters.count_error)
+        counted_call = CountedCall(*method_and_counters, self._clock, self._counters.count_error)
         try:
-            if limit is not None:
-                _check_message_size(request, limit)
+            if message_bytes_max is not None:
+                _check_message_size(request, message_bytes_max)
                 if len(request) > UNCOUNTED_BYTES_MAX:
                     await check_field_count(call, request)
             return await handler(call, request)
         except Exception as error:
-            self._counters.count_error(counted[0], failure_reason_of(error))
+            self._counters.count_error(method_and_counters[0], failure_reason_of(error))
             raise
         finally:
-            counting.end()
+            counted_call.end()
 
     async def _handle_stream(
         self,
         handler: StreamHandler,
-        counted: tuple[str, MethodCounters],
-        limit: int | None,
+        method_and_counters: tuple[str, MethodCounters],
+        message_bytes_max: int | None,
         stream: ServerStream,
     ) -> None:
-        counting = CountedCall(*counted, self._clock, self._counters.count_error)
+        counted_call = CountedCall(*method_and_counters, self._clock, self._counters.count_error)
         try:
-            await handler(stream if limit is None else _LimitedStream(stream, limit))
+            await handler(
+                stream if message_bytes_max is None else _LimitedStream(stream, message_bytes_max)
+            )
         except Exception as error:
-            self._counters.count_error(counted[0], failure_reason_of(error))
+            self._counters.count_error(method_and_counters[0], failure_reason_of(error))
             raise
         finally:
-            counting.end()
+            counted_call.end()
 
 
 class _LimitedStream:

@@ -26,13 +26,13 @@ class HealthService:
         self._is_serving = False
         self._status_changed = asyncio.Event()
 
-    def set_serving(self, serving: bool) -> None:
+    def set_serving(self, is_serving: bool) -> None:
         """Set the status to SERVING or NOT_SERVING, and notify the clients that are watching it."""
-        if serving != self._is_serving:
-            self._is_serving = serving
-            changed = self._status_changed
+        if is_serving != self._is_serving:
+            self._is_serving = is_serving
+            change_event = self._status_changed
             self._status_changed = asyncio.Event()
-            changed.set()
+            change_event.set()
 
     def service(self) -> Service:
         """Return the Check and Watch handlers as a `Service` that a gRPC listener can serve."""
@@ -54,9 +54,9 @@ class HealthService:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "Watch takes one request")
         name = _parse_service_name(request)
         while True:
-            changed = self._status_changed
+            change_event = self._status_changed
             await stream.send(self._encode_status(name))
-            await changed.wait()
+            await change_event.wait()
 
     def _encode_status(self, name: str) -> bytes:
         if name not in self._service_names:

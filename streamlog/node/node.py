@@ -174,12 +174,12 @@ class StreamlogNode:
             try:
                 await self._start_parts(identity)
                 break
-            except _ClusterJoined as joined:
+            except _ClusterJoined as join_signal:
                 # The cluster's id is part of every file and every handshake; so it is written
                 # down, and the node restarts its parts as a member before it stores anything.
                 await self._stop_parts()
-                identity = await adopt_cluster(self._ports.disk, identity, joined.cluster_id)
-                _LOG.info("cluster_joined", extra={"cluster_id": f"{joined.cluster_id:032x}"})
+                identity = await adopt_cluster(self._ports.disk, identity, join_signal.cluster_id)
+                _LOG.info("cluster_joined", extra={"cluster_id": f"{join_signal.cluster_id:032x}"})
         self._phase = NodePhase.SERVING
         self._health_service.set_serving(self._failure is None)
 
@@ -187,9 +187,9 @@ class StreamlogNode:
         """Stop serving, transfer leaderships, and close the data directory cleanly."""
         self._health_service.set_serving(False)
         self._disk.stop_waiting()
-        served = self._phase is NodePhase.SERVING
+        was_serving = self._phase is NodePhase.SERVING
         self._phase = NodePhase.STOPPING
-        if self._parts is not None and served and self._failure is None:
+        if self._parts is not None and was_serving and self._failure is None:
             handover_ms = self.settings.current.shutdown_handover_ms
             await asyncio.gather(
                 self._parts.messaging.warn_clients_of_shutdown(handover_ms),
@@ -261,12 +261,12 @@ class StreamlogNode:
     async def _check_disk_space(self) -> None:
         """Raise StreamlogError if the disk is too small for a new data directory."""
         config = self.settings.current
-        needed = config.disk_reserve_bytes + JOURNAL_FILES_MIN * config.journal_file_bytes
-        free = await self._ports.disk.free_bytes()
-        if free < needed:
+        required_bytes = config.disk_reserve_bytes + JOURNAL_FILES_MIN * config.journal_file_bytes
+        free_bytes = await self._ports.disk.free_bytes()
+        if free_bytes < required_bytes:
             raise StreamlogError(
                 Reason.INVALID_CONFIG,
-                f"{free >> 20} MiB are free for the data directory, and a node needs {needed >> 20}"
+                f"{free_bytes >> 20} MiB are free for the data directory, and a node needs {required_bytes >> 20}"
                 f" before its first record: {JOURNAL_FILES_MIN} files of journal.file.bytes"
                 f" ({config.journal_file_bytes >> 20} MiB) and disk.reserve.bytes"
                 f" ({config.disk_reserve_bytes >> 20} MiB); make room, or lower these settings",
@@ -277,10 +277,12 @@ class StreamlogNode:
 
         This check runs before a new data directory is formatted.
         """
-        async with AsyncExitStack() as undo:
-            for each in self.settings.current.client_listeners:
-                listener = await self._ports.network.listen(each.bind, [], each.name)
-                undo.push_async_callback(listener.close, 0)
+        async with AsyncExitStack() as exit_stack:
+            for listener_config in self.settings.current.client_listeners:
+                listener = await self._ports.network.listen(
+                    listener_config.bind, [], listener_config.name
+                )
+                exit_stack.push_async_callback(listener.close, 0)
 
     async def _start_parts(self, identity: DataDirectoryIdentity) -> None:
         """Create and start the node's subsystems.
@@ -308,59 +310,68 @@ class StreamlogNode:
             on_joined=joined,
             on_failure=self.fail,
         )
-        undo = self._shutdown_stack
+        shutdown_stack = self._shutdown_stack
         services = parts.services()
         if identity.cluster_id != BLANK_CLUSTER_ID:
             parts.store.lsn_known_to_peers = await parts.cluster.refuse_duplicate_identity()
             await parts.raft.start()
             # Only a store that was recovered may be stopped: a stop writes a checkpoint of what
             # it holds. A store whose recovery failed is left untouched.
-            undo.push_async_callback(parts.store.stop)
-            undo.push_async_callback(parts.raft.stop)
+            shutdown_stack.push_async_callback(parts.store.stop)
+            shutdown_stack.push_async_callback(parts.raft.stop)
             self._start_identity_check(identity)
         if identity.cluster_id != BLANK_CLUSTER_ID or self.settings.current.forms_cluster_alone:
             # A node that would form a cluster alone receives membership claims through these.
             services = [*parts.raft.services(), *services]
         reflection = ReflectionService((*PUBLIC_SERVICES, HEALTH_SERVICE))
-        gate = CallMeterAndLimiter(
+        call_limiter = CallMeterAndLimiter(
             self._ports.clock, self.counters.calls, self.settings.current.message_bytes
         )
-        guarded = [
-            gate.wrap_service(parts.access.control.wrap_service(service))
+        guarded_services = [
+            call_limiter.wrap_service(parts.access.control.wrap_service(service))
             for service in (*services, self._health_service.service(), *reflection.services())
         ]
-        undo.push_async_callback(self._stop_listening)
-        for each in self.settings.current.client_listeners:
-            if each.api == GRPC:
-                listener = await self._ports.network.listen(each.bind, guarded, each.name)
-                self._listeners[each.name] = listener
-        undo.push_async_callback(parts.cluster.stop)
+        shutdown_stack.push_async_callback(self._stop_listening)
+        for listener_config in self.settings.current.client_listeners:
+            if listener_config.api == GRPC:
+                listener = await self._ports.network.listen(
+                    listener_config.bind, guarded_services, listener_config.name
+                )
+                self._listeners[listener_config.name] = listener
+        shutdown_stack.push_async_callback(parts.cluster.stop)
         await parts.cluster.start()
         invariant(identity.cluster_id != BLANK_CLUSTER_ID, "a blank node took part")
         await _wait_for_metadata(parts)
         await self._wait_for_cluster_time(parts)
-        undo.push_async_callback(parts.consumer_groups.stop)
+        shutdown_stack.push_async_callback(parts.consumer_groups.stop)
         await parts.consumer_groups.start()
-        undo.push_async_callback(parts.data.stop)
+        shutdown_stack.push_async_callback(parts.data.stop)
         parts.data.start()
-        undo.push_async_callback(parts.native.stop)
+        shutdown_stack.push_async_callback(parts.native.stop)
         parts.native.start()
-        undo.push_async_callback(parts.queues.stop)
+        shutdown_stack.push_async_callback(parts.queues.stop)
         await parts.queues.start()
-        undo.push_async_callback(parts.registry.stop)
+        shutdown_stack.push_async_callback(parts.registry.stop)
         await parts.registry.start()
-        undo.push_async_callback(parts.transactions.stop)
+        shutdown_stack.push_async_callback(parts.transactions.stop)
         await parts.transactions.start()
-        undo.push_async_callback(parts.erasures.stop)
+        shutdown_stack.push_async_callback(parts.erasures.stop)
         await parts.erasures.start()
-        undo.push_async_callback(parts.access.stop)
+        shutdown_stack.push_async_callback(parts.access.stop)
         await parts.access.start()
-        undo.push_async_callback(parts.messaging.stop)
+        shutdown_stack.push_async_callback(parts.messaging.stop)
         await parts.messaging.start()
-        if kafka := [each for each in self.settings.current.listeners if each.api == KAFKA]:
-            await self._serve_kafka(kafka, parts, gate)
-        if any(each.api not in (GRPC, KAFKA) for each in self.settings.current.listeners):
-            await self._serve_messaging(parts, gate)
+        if kafka_listeners := [
+            listener_config
+            for listener_config in self.settings.current.listeners
+            if listener_config.api == KAFKA
+        ]:
+            await self._serve_kafka(kafka_listeners, parts, call_limiter)
+        if any(
+            listener_config.api not in (GRPC, KAFKA)
+            for listener_config in self.settings.current.listeners
+        ):
+            await self._serve_messaging(parts, call_limiter)
 
     async def _serve_kafka(
         self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallMeterAndLimiter
@@ -389,7 +400,7 @@ class StreamlogNode:
         self._start_task(kafka.check_timeouts_periodically(), "Kafka connections")
         await self._open_listeners(listeners, kafka.service())
 
-    async def _serve_messaging(self, parts: NodeParts, gate: CallMeterAndLimiter) -> None:
+    async def _serve_messaging(self, parts: NodeParts, call_limiter: CallMeterAndLimiter) -> None:
         from streamlog.protocols.amqp import connection as amqp
         from streamlog.protocols.connections import ConnectionTracker
         from streamlog.protocols.messaging.connection import SWEEP_INTERVAL_MS
@@ -401,20 +412,27 @@ class StreamlogNode:
         from streamlog.protocols.stomp import connection as stomp
 
         random = self._ports.random
-        refused = self.counters.traffic.count_error
+        count_error = self.counters.traffic.count_error
         resources = MessagingResources(
-            self.settings, parts.access, parts.messaging, random, gate.begin_counted_call, refused
+            self.settings,
+            parts.access,
+            parts.messaging,
+            random,
+            call_limiter.begin_counted_call,
+            count_error,
         )
-        served: list[ConnectionTracker] = []
-        opened: list[NetworkListener] = []
+        trackers: list[ConnectionTracker] = []
+        open_listeners: list[NetworkListener] = []
 
         async def close_gracefully() -> None:
             """Give the clients time to read why they are closed, because a reset may discard it."""
-            for each in served:
-                each.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE))
-            await asyncio.gather(*(each.close(LISTENER_GRACE_MS) for each in opened))
+            for tracker in trackers:
+                tracker.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE))
+            await asyncio.gather(
+                *(listener.close(LISTENER_GRACE_MS) for listener in open_listeners)
+            )
 
-        for api, service in (
+        for api, create_service in (
             (AMQP, amqp.create_service),
             (MQTT, mqtt.create_service),
             (STOMP, stomp.create_service),
@@ -422,7 +440,11 @@ class StreamlogNode:
             (NATS, nats.create_service),
             (SERVICEBUS, servicebus.create_service),
         ):
-            if listeners := [each for each in self.settings.current.listeners if each.api == api]:
+            if listeners := [
+                listener_config
+                for listener_config in self.settings.current.listeners
+                if listener_config.api == api
+            ]:
                 connections = ConnectionTracker(
                     self.settings, parts.clock, parts.access.logins.is_login_queued
                 )
@@ -431,15 +453,19 @@ class StreamlogNode:
                     connections.check_timeouts_periodically(SWEEP_INTERVAL_MS),
                     f"{api.upper()} connections",
                 )
-                await self._open_listeners(listeners, service(resources, connections))
-                served.append(connections)
-                opened += [self._listeners[each.name] for each in listeners]
+                await self._open_listeners(listeners, create_service(resources, connections))
+                trackers.append(connections)
+                open_listeners += [
+                    self._listeners[listener_config.name] for listener_config in listeners
+                ]
         self._shutdown_stack.push_async_callback(close_gracefully)
 
     async def _open_listeners(self, listeners: list[ListenerConfig], service: Service) -> None:
-        for each in listeners:
-            listener = await self._ports.network.listen(each.bind, [service], each.name)
-            self._listeners[each.name] = listener
+        for listener_config in listeners:
+            listener = await self._ports.network.listen(
+                listener_config.bind, [service], listener_config.name
+            )
+            self._listeners[listener_config.name] = listener
             self._shutdown_stack.push_async_callback(listener.close, 0)
 
     async def _stop_listening(self) -> None:

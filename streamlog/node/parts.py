@@ -123,16 +123,16 @@ class NodeParts:
             ports.clock, config.clock_offset_max_ms, partial(report_clock_problems, problems)
         )
 
-        def bound_clocks(now: NodeConfig) -> None:
-            clock.offset_max_ms = now.clock_offset_max_ms
+        def bound_clocks(new_config: NodeConfig) -> None:
+            clock.offset_max_ms = new_config.clock_offset_max_ms
 
         settings.on_change(bound_clocks)
         codec = BatchEntryCodec()
         view = ClusterView(config)
 
         # A snapshot frees whole segments, so they must not be larger than what it covers.
-        of_metadata = SegmentSettings(segment_bytes=config.snapshot_bytes)
-        unknown_topic = TopicConfig()
+        metadata_segment_settings = SegmentSettings(segment_bytes=config.snapshot_bytes)
+        default_topic_config = TopicConfig()
 
         @lru_cache(maxsize=SEGMENT_SETTINGS_CACHE_SIZE)
         def segment_settings(
@@ -142,9 +142,9 @@ class NodeParts:
 
         def segment_settings_of(creation: GroupCreation) -> SegmentSettings:
             if creation.kind == METADATA_KIND:
-                return of_metadata
+                return metadata_segment_settings
             topic = view.topic_by_id(creation.topic_id)
-            settings = unknown_topic if topic is None else topic.config
+            settings = default_topic_config if topic is None else topic.config
             age_ms = settings.segment_ms
             # Only a closed segment starts a compaction.
             if settings.max_compaction_lag_ms != UNLIMITED and settings.is_compacted:
@@ -153,9 +153,13 @@ class NodeParts:
             return segment_settings(settings.segment_bytes, age_ms, tail_bytes)
 
         tier_store = TierStore(object_store, identity.cluster_id, clock, ports.worker)
-        remote = RemoteCache(tier_store, config.remote_cache_bytes)
+        remote_cache = RemoteCache(tier_store, config.remote_cache_bytes)
         resources = SegmentResources.create(
-            ports.disk, clock, open_files_max=config.open_files, worker=ports.worker, remote=remote
+            ports.disk,
+            clock,
+            open_files_max=config.open_files,
+            worker=ports.worker,
+            remote=remote_cache,
         )
         store = NodeStore(
             ports.disk,
@@ -167,7 +171,9 @@ class NodeParts:
             segment_settings_of=segment_settings_of,
             space=space,
         )
-        settings.on_change(lambda now: space.set_reserve_bytes(now.disk_reserve_bytes))
+        settings.on_change(
+            lambda new_config: space.set_reserve_bytes(new_config.disk_reserve_bytes)
+        )
         claims = MembershipClaimQueue()
         raft = MultiRaft(
             TransportIdentity(
@@ -212,33 +218,33 @@ class NodeParts:
         access = Access(
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
-        data = DataPlane(
-            settings, ports, clock, cluster, raft, counters, resources.logs_to_clean, remote
+        data_plane = DataPlane(
+            settings, ports, clock, cluster, raft, counters, resources.logs_to_clean, remote_cache
         )
-        queues = QueueSubsystem(settings, ports, clock, cluster, raft, codec, data)
+        queues = QueueSubsystem(settings, ports, clock, cluster, raft, codec, data_plane)
         transactions = TransactionCoordinators(
-            settings, cluster, raft, codec, clock, data, consumer_groups
+            settings, cluster, raft, codec, clock, data_plane, consumer_groups
         )
-        below = cluster, raft, codec, data, queues, transactions
-        messaging = MessagingRuntime(
-            MessagingCore(settings, ports, clock, *below, access, store.space)
+        lower_layers = cluster, raft, codec, data_plane, queues, transactions
+        messaging_runtime = MessagingRuntime(
+            MessagingCore(settings, ports, clock, *lower_layers, access, store.space)
         )
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         erasures = ErasureCoordinators(settings, cluster, raft, codec, clock)
-        native = NativeApi(
+        native_api = NativeApi(
             settings,
             ports,
             clock,
             store=store,
             raft=raft,
             cluster=cluster,
-            data=data,
+            data=data_plane,
             consumer_groups=consumer_groups,
             queues=queues,
             registry=registry,
             transactions=transactions,
             erasures=erasures,
-            messaging=messaging,
+            messaging=messaging_runtime,
             login=access.logins.serve,
             problems=problems,
         )
@@ -249,11 +255,11 @@ class NodeParts:
             cluster,
             consumer_groups,
             access,
-            data,
+            data_plane,
             queues,
-            messaging,
+            messaging_runtime,
             registry,
             transactions,
             erasures,
-            native,
+            native_api,
         )

@@ -83,12 +83,12 @@ def _metadata_unready_reasons(parts: NodeParts, details: dict[str, Any]) -> list
     group = parts.raft.groups.get(METADATA_GROUP)
     if group is None:
         return ["the metadata is not on this node"]
-    applied = parts.cluster.view.metadata_offset
-    committed = max(group.commit_end, _commit_end_reported_by_leader(group))
+    applied_offset = parts.cluster.view.metadata_offset
+    commit_offset = max(group.commit_end, _commit_end_reported_by_leader(group))
     details["metadata"] = {
         "leader": group.leader or 0,
-        "applied": applied,
-        "committed": committed,
+        "applied": applied_offset,
+        "committed": commit_offset,
     }
     reasons: list[str] = []
     if group.failed is not None:
@@ -97,8 +97,8 @@ def _metadata_unready_reasons(parts: NodeParts, details: dict[str, Any]) -> list
         reasons.append("no live leader of the metadata is known")
     elif group.role is not Role.LEADER and follower_lag(group) is None:
         reasons.append("the leader of the metadata has not reported its commit offset")
-    if applied < committed:
-        reasons.append(f"the metadata is applied up to {applied} of {committed}")
+    if applied_offset < commit_offset:
+        reasons.append(f"the metadata is applied up to {applied_offset} of {commit_offset}")
     return reasons
 
 
@@ -109,7 +109,7 @@ def _commit_end_reported_by_leader(group: RaftGroup) -> int:
 def _replica_unready_reasons(
     parts: NodeParts, survey: ReplicaSurvey, details: dict[str, Any]
 ) -> list[str]:
-    lost = len(parts.cluster.lost_replicas)
+    lost_count = len(parts.cluster.lost_replicas)
     view = parts.cluster.view
     details["partitions"] = {
         "led": survey.led,
@@ -120,28 +120,28 @@ def _replica_unready_reasons(
         "unheard": survey.unheard,
         "installing": survey.installing,
         "missing": survey.missing,
-        "lost": lost,
+        "lost": lost_count,
     }
-    named: list[dict[str, Any]] = []
-    for (topic_id, number), lag in most_lagging_partitions(survey.own_lag):
+    lagging_partitions: list[dict[str, Any]] = []
+    for (topic_id, partition_number), lag in most_lagging_partitions(survey.own_lag):
         topic = view.topic_by_id(topic_id)
         name = topic.name if topic is not None else str(topic_id)
-        named.append({"topic": name, "partition": number, "records": lag})
+        lagging_partitions.append({"topic": name, "partition": partition_number, "records": lag})
     details["lag"] = {
         "allowed": LAG_OFFSETS_MAX,
         "records": sum(survey.own_lag.values()),
-        "partitions": named,
+        "partitions": lagging_partitions,
     }
     return [
-        f"{count} of {survey.replicas + survey.missing + lost} replicas {what}"
-        for count, what in (
+        f"{count} of {survey.replicas + survey.missing + lost_count} replicas {problem}"
+        for count, problem in (
             (survey.without_leader, "have no live leader"),
             (survey.failed, "stopped"),
             (survey.behind, f"are more than {LAG_OFFSETS_MAX} records behind"),
             (survey.unheard, "have not received their leader's commit offset"),
             (survey.installing, "wait for a copy of their leader's log"),
             (survey.missing, "are not created yet"),
-            (lost, "are lost: gone, or their journal is damaged"),
+            (lost_count, "are lost: gone, or their journal is damaged"),
         )
         if count
     ]

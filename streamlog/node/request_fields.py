@@ -30,19 +30,21 @@ async def check_field_count(call: IncomingCall, request: bytes) -> None:
     """Raise CallFailed if the request is malformed or has more than FIELDS_MAX fields."""
     if not has_credentials(call) or not call.method.startswith("/streamlog."):
         return  # Requests of logins, health and reflection repeat no field.
-    kind = request_class(call.method).DESCRIPTOR
+    descriptor = request_class(call.method).DESCRIPTOR
     try:
-        for step, count in enumerate(
-            accumulate(_iterate_field_counts(kind, request, 0, len(request))), start=1
+        for step, field_count in enumerate(
+            accumulate(_iterate_field_counts(descriptor, request, 0, len(request))), start=1
         ):
-            if count > FIELDS_MAX:
-                why = f"the request has more than {FIELDS_MAX} fields; send several smaller ones"
-                raise to_call_failed(StreamlogError(Reason.INVALID_REQUEST, why))
+            if field_count > FIELDS_MAX:
+                error_message = (
+                    f"the request has more than {FIELDS_MAX} fields; send several smaller ones"
+                )
+                raise to_call_failed(StreamlogError(Reason.INVALID_REQUEST, error_message))
             if step % FIELDS_PER_YIELD == 0:
                 await asyncio.sleep(0)
     except MalformedPayload:
-        why = f"{len(request)} bytes are not a {kind.full_name}"
-        raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, why)) from None
+        error_message = f"{len(request)} bytes are not a {descriptor.full_name}"
+        raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, error_message)) from None
 
 
 def _iterate_field_counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:

@@ -39,16 +39,17 @@ def store_settings(config: NodeConfig) -> StoreSettings:
         files_max=config.journal_files,
     )
     journal_bytes = journal.file_bytes * journal.files_max
-    usual = StoreSettings()
+    defaults = StoreSettings()
     return StoreSettings(
         journal=journal,
         # A producer closes a batch just below its batch size, which by default equals this setting.
         direct_bytes=config.journal_direct_bytes * 15 // 16,
         checkpoint_interval_ms=config.checkpoint_interval_ms,
-        checkpoint_bytes=min(usual.checkpoint_bytes, journal_bytes // 4),
+        checkpoint_bytes=min(defaults.checkpoint_bytes, journal_bytes // 4),
         journal_purge_interval_ms=min(
-            usual.journal_purge_interval_ms, _CHECKPOINTS_PER_PURGE * config.checkpoint_interval_ms
+            defaults.journal_purge_interval_ms,
+            _CHECKPOINTS_PER_PURGE * config.checkpoint_interval_ms,
         ),
         disk_reserve_bytes=config.disk_reserve_bytes,
-        journal_reserve_bytes=min(usual.journal_reserve_bytes, journal_bytes // 8),
+        journal_reserve_bytes=min(defaults.journal_reserve_bytes, journal_bytes // 8),
     )

@@ -178,11 +178,12 @@ class Appender:
             ReplicationError: The proposal was refused. Nothing was appended.
         """
         if config.is_compacted and require_keys:
-            plain = decompress_payload(
+            uncompressed_payload = decompress_payload(
                 draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
             )
             refuse_keyless_record(
-                self._topic(draft.topic_id).name, first_without_key(plain, is_kafka=False)
+                self._topic(draft.topic_id).name,
+                first_without_key(uncompressed_payload, is_kafka=False),
             )
         draft = self._recoder.recode(draft, config)
         if not draft.format_and_flags & format_.DEDUPLICATE:
@@ -249,15 +250,15 @@ class Appender:
     def _track_until_settled(
         self, append: PartitionAppendResult, draft: BatchDraft
     ) -> PendingAppend:
-        pending = PendingAppend(append)
-        if (ready := append.ready) is None:
+        pending_append = PendingAppend(append)
+        if (ready_future := append.ready) is None:
             _count_append(self._counters.topic(draft.topic_id), append, draft)
-            return pending
-        if (unsettled := self._appends_awaiting_commit.get(ready)) is None:
-            unsettled = self._appends_awaiting_commit[ready] = []
-            ready.add_done_callback(self._settle_appends)
-        unsettled.append((pending, draft, self._clock.monotonic_ms()))
-        return pending
+            return pending_append
+        if (unsettled_appends := self._appends_awaiting_commit.get(ready_future)) is None:
+            unsettled_appends = self._appends_awaiting_commit[ready_future] = []
+            ready_future.add_done_callback(self._settle_appends)
+        unsettled_appends.append((pending_append, draft, self._clock.monotonic_ms()))
+        return pending_append
 
     async def append_records(
         self,
@@ -279,24 +280,26 @@ class Appender:
         config = topic.config if topic.name == MAILBOXES_TOPIC else writable_config(topic)
         encode = partial(_encode_records, partition, records, config, producer_id, epoch, sequence)
         draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
-        pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)
-        if pending.append.ready is not None:
-            await asyncio.shield(pending.append.ready)
-        if pending.append.error is not None:
-            raise pending.append.error
+        pending_append = self.append(
+            partition, draft, config, limit_timestamps=False, require_keys=False
+        )
+        if pending_append.append.ready is not None:
+            await asyncio.shield(pending_append.append.ready)
+        if pending_append.append.error is not None:
+            raise pending_append.append.error
 
-    def _settle_appends(self, ready: asyncio.Future[None]) -> None:
-        unsettled = self._appends_awaiting_commit.pop(ready)
-        failure = ready.exception()
+    def _settle_appends(self, ready_future: asyncio.Future[None]) -> None:
+        unsettled_appends = self._appends_awaiting_commit.pop(ready_future)
+        failure = ready_future.exception()
         if failure is None:
             now_ms = self._clock.monotonic_ms()
             commit_ms = self._counters.commit_ms
-            topic = self._counters.topic(unsettled[0][1].topic_id)
-            for pending, draft, appended_ms in unsettled:
+            topic_counters = self._counters.topic(unsettled_appends[0][1].topic_id)
+            for pending_append, draft, appended_ms in unsettled_appends:
                 commit_ms.add(now_ms - appended_ms)
-                _count_append(topic, pending.append, draft)
-        for pending, _, _ in unsettled:
-            pending.settle(failure)
+                _count_append(topic_counters, pending_append.append, draft)
+        for pending_append, _, _ in unsettled_appends:
+            pending_append.settle(failure)
 
 
 def _count_append(topic: TopicCounters, append: PartitionAppendResult, draft: BatchDraft) -> None:
@@ -319,14 +322,14 @@ def _encode_records(
     """Encode records as one batch, compressed as their topic requires, so that it needs no recoding."""
     records = record_set.records
     times_ms = [record.timestamp_delta_ms for record in records]
-    for number, record in enumerate(records):
-        record.offset_delta = number
-        record.timestamp_delta_ms = times_ms[number] - times_ms[0]
-    is_plain = config.compression_type == "none"
-    encoded = encode_payload(
-        record_set, None if is_plain else new_compressor(config.compression_level)
+    for index, record in enumerate(records):
+        record.offset_delta = index
+        record.timestamp_delta_ms = times_ms[index] - times_ms[0]
+    is_uncompressed = config.compression_type == "none"
+    encoded_payload = encode_payload(
+        record_set, None if is_uncompressed else new_compressor(config.compression_level)
     )
-    flags = format_.HAS_PRODUCER | encoded.codec << format_.CODEC_SHIFT
+    flags = format_.HAS_PRODUCER | encoded_payload.codec << format_.CODEC_SHIFT
     flags |= 0 if sequence is None else format_.TRANSACTIONAL
     draft = BatchDraft(
         topic_id=partition.topic_id,
@@ -336,8 +339,8 @@ def _encode_records(
         record_count=len(records),
         first_timestamp_ms=times_ms[0],
         max_timestamp_ms=max(times_ms),
-        uncompressed_bytes=encoded.uncompressed_bytes,
-        payload=encoded.payload,
+        uncompressed_bytes=encoded_payload.uncompressed_bytes,
+        payload=encoded_payload.payload,
         payload_checksum=0,
         producer_id=producer_id,
         producer_epoch=epoch,

@@ -123,8 +123,10 @@ class Cleaner:
         if group is None or not (log := cast("GroupLog", group.log)).orders:
             return 1
         records = log.records
-        erases = any(each.erasure and each.position > records.cleaned_end for each in log.orders)
-        return 0 if erases or not records.has_required_compaction else 1
+        has_pending_erasure = any(
+            order.erasure and order.position > records.cleaned_end for order in log.orders
+        )
+        return 0 if has_pending_erasure or not records.has_required_compaction else 1
 
     async def _work_on_replica(self, group_id: GroupId, backlog: CleaningBacklog) -> bool:
         """Run one round of cleaning for a replica, and return whether its cleaning is finished."""
@@ -177,20 +179,20 @@ class Cleaner:
     async def _run_pass(self, group: ReplicatedGroup, order: CleaningOrder) -> None:
         log = cast("GroupLog", group.log)
         began_ms = self._clock.monotonic_ms()
-        cleaning = await log.begin_cleaning(
+        cleaning_pass = await log.begin_cleaning(
             order, self._cleaning_settings_of(group), self._throttle
         )
         try:
-            await cleaning.run()
+            await cleaning_pass.run()
         finally:
-            self.removed_records += cleaning.removed_record_count
+            self.removed_records += cleaning_pass.removed_record_count
         self.passes += 1
         _LOG.info(
             "log_cleaned",
             extra={
                 **self._log_event_fields(group),
                 "end": log.records.history.end_offset,
-                "removed": cleaning.removed_record_count,
+                "removed": cleaning_pass.removed_record_count,
                 "size_bytes": log.records.history.size_bytes,
                 "duration_ms": round(self._clock.monotonic_ms() - began_ms),
             },
@@ -215,8 +217,12 @@ class Cleaner:
             return True
         if backlog.held_since_ms is None:
             backlog.held_since_ms = now_ms
-        erases = any(each.erasure and log.start.end < each.position <= end for each in log.orders)
-        return now_ms - backlog.held_since_ms >= (ERASURE_WAIT_MS if erases else FOLLOWER_WAIT_MS)
+        has_pending_erasure = any(
+            order.erasure and log.start.end < order.position <= end for order in log.orders
+        )
+        return now_ms - backlog.held_since_ms >= (
+            ERASURE_WAIT_MS if has_pending_erasure else FOLLOWER_WAIT_MS
+        )
 
     async def _throttle(self, size_bytes: int, *, is_read: bool = True) -> None:
         """Count `size_bytes` of cleaning work, and sleep as needed to keep to the rate limit."""

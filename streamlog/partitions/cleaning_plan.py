@@ -36,41 +36,47 @@ MARKS_MAX: Final = 32
 
 
 def cleanable_end(
-    last: CleaningOrder,
+    last_order: CleaningOrder,
     extents: Sequence[SegmentExtent],
     creation: GroupCreation,
     config: TopicConfig,
     now_ms: int,
-    held: int | None = None,
+    first_held_offset: int | None = None,
 ) -> Position | None:
     """Return the position up to which to compact or merge now, or None if that is not due.
 
     Args:
-        last: The partition's last order, which the leader has carried out.
+        last_order: The partition's last order, which the leader has carried out.
         extents: The leader's files, of which the last is the active segment.
         creation: Converts the positions.
         config: The topic's settings.
         now_ms: The time of the cluster clock.
-        held: The first offset that a queue still needs, if any.
+        first_held_offset: The first offset that a queue still needs, if any.
     """
-    done = last.compact_below if config.is_compacted else creation.offset_at(last.rewrite_below)
+    cleaned_end_offset = (
+        last_order.compact_below
+        if config.is_compacted
+        else creation.offset_at(last_order.rewrite_below)
+    )
     # A record must keep its id for as long as the partition has to recognize that id.
     lag_ms = max(config.min_compaction_lag_ms, config.deduplication_window_ms)
     clean_bytes = dirty_bytes = 0
     end = None
     oldest_ms = now_ms
-    for extent, following in zip_longest(extents, extents[1:]):
+    for extent, next_extent in zip_longest(extents, extents[1:]):
         end_offset = creation.offset_at(Position(extent.end))
-        if end_offset <= max(done, last.start):
+        if end_offset <= max(cleaned_end_offset, last_order.start):
             clean_bytes += extent.size_bytes
             continue
         newest_ms = extent.max_timestamp_ms
         if newest_ms > now_ms:  # A timestamp in the future must not hold compaction back forever.
-            newest_ms = following.created_at_ms if following else now_ms
-        if (lag_ms and newest_ms > now_ms - lag_ms) or (held is not None and end_offset > held):
+            newest_ms = next_extent.created_at_ms if next_extent else now_ms
+        if (lag_ms and newest_ms > now_ms - lag_ms) or (
+            first_held_offset is not None and end_offset > first_held_offset
+        ):
             break
         end = Position(extent.end)
-        if following is not None and newest_ms != NO_TIMESTAMP:
+        if next_extent is not None and newest_ms != NO_TIMESTAMP:
             dirty_bytes += extent.size_bytes
             oldest_ms = min(oldest_ms, extent.created_at_ms)
     max_lag_ms = config.max_compaction_lag_ms
@@ -83,7 +89,7 @@ def cleanable_end(
 
 
 def next_cleaning_order(
-    last: CleaningOrder,
+    last_order: CleaningOrder,
     end: Position | None,
     first_tombstone: Offset | None,
     data_end: int,
@@ -91,19 +97,19 @@ def next_cleaning_order(
     config: TopicConfig,
     now_ms: int,
 ) -> CleaningOrder | None:
-    """Return the cleaning order to issue after the order `last`, or None if none is needed.
+    """Return the cleaning order to issue after `last_order`, or None if none is needed.
 
     `end` is the result of `cleanable_end`. `first_tombstone` is the offset of the first tombstone in
     the leader's cleaned records. `data_end` is the offset after the partition's last record.
     """
     order = (
-        _advance_tombstone_stages(last, data_end, config.delete_retention_ms, now_ms)
+        _advance_tombstone_stages(last_order, data_end, config.delete_retention_ms, now_ms)
         if config.is_compacted
-        else last
+        else last_order
     )
     if end is None:
         has_tombstones = first_tombstone is not None and first_tombstone < order.required_below
-        return order if has_tombstones and order != last else None
+        return order if has_tombstones and order != last_order else None
     order = replace(order, rewrite_below=max(order.rewrite_below, end))
     if not config.is_compacted:
         return order
@@ -116,18 +122,18 @@ def next_cleaning_order(
 
 
 def order_to_remove_aborted(
-    markers: Iterable[Position], last: CleaningOrder
+    markers: Iterable[Position], last_order: CleaningOrder
 ) -> CleaningOrder | None:
     """Return a cleaning order that removes the records of the older half of the aborted transactions.
 
     `markers` are the positions of the abort markers. After the cleaning, replicas can forget those
-    transactions. Return None if this replica still remembers transactions that the `last` order
+    transactions. Return None if this replica still remembers transactions that `last_order`
     covered.
     """
-    ordered = sorted(markers)
-    if ordered[0] < last.rewrite_below:
+    sorted_markers = sorted(markers)
+    if sorted_markers[0] < last_order.rewrite_below:
         return None
-    return replace(last, rewrite_below=ordered[len(ordered) // 2])
+    return replace(last_order, rewrite_below=sorted_markers[len(sorted_markers) // 2])
 
 
 def _advance_tombstone_stages(
@@ -138,18 +144,27 @@ def _advance_tombstone_stages(
     Compaction up to an offset becomes required after a grace period. The tombstones below that offset
     are removed `retention_ms` later.
     """
-    required = order.required_below
+    required_below = order.required_below
     grace_ms = min(retention_ms, GRACE_MS_MAX)
-    marks = [mark for mark in order.marks if mark.offset <= required]
-    ordered = order.marks[len(marks) :]
-    if ripe := [mark.offset for mark in ordered if now_ms - mark.since_ms >= grace_ms]:
-        required = ripe[-1]
-        marks.append(CompactionMark(required, now_ms))
-    expired = [mark.offset for mark in marks if now_ms - mark.since_ms >= retention_ms]
-    removed = max(order.tombstones_below, min(max(expired, default=0), data_end - 1))
-    marks += [mark for mark in ordered if mark.offset > required]
-    kept = tuple(mark for mark in marks if mark.offset > removed)
-    return replace(order, required_below=required, tombstones_below=Offset(removed), marks=kept)
+    marks = [mark for mark in order.marks if mark.offset <= required_below]
+    pending_marks = order.marks[len(marks) :]
+    if offsets_past_grace := [
+        mark.offset for mark in pending_marks if now_ms - mark.since_ms >= grace_ms
+    ]:
+        required_below = offsets_past_grace[-1]
+        marks.append(CompactionMark(required_below, now_ms))
+    expired_offsets = [mark.offset for mark in marks if now_ms - mark.since_ms >= retention_ms]
+    tombstones_below = max(
+        order.tombstones_below, min(max(expired_offsets, default=0), data_end - 1)
+    )
+    marks += [mark for mark in pending_marks if mark.offset > required_below]
+    kept_marks = tuple(mark for mark in marks if mark.offset > tombstones_below)
+    return replace(
+        order,
+        required_below=required_below,
+        tombstones_below=Offset(tombstones_below),
+        marks=kept_marks,
+    )
 
 
 def _limit_compaction_marks(marks: tuple[CompactionMark, ...]) -> tuple[CompactionMark, ...]:
@@ -160,6 +175,11 @@ def _limit_compaction_marks(marks: tuple[CompactionMark, ...]) -> tuple[Compacti
     """
     if len(marks) <= MARKS_MAX:
         return marks
-    gaps = [abs(later.since_ms - earlier.since_ms) for earlier, later in pairwise(marks)]
-    dropped = min(range(1, len(gaps)), key=lambda index: gaps[index - 1] + gaps[index])
-    return marks[:dropped] + marks[dropped + 1 :]
+    gaps_ms = [
+        abs(later_mark.since_ms - earlier_mark.since_ms)
+        for earlier_mark, later_mark in pairwise(marks)
+    ]
+    dropped_index = min(
+        range(1, len(gaps_ms)), key=lambda index: gaps_ms[index - 1] + gaps_ms[index]
+    )
+    return marks[:dropped_index] + marks[dropped_index + 1 :]

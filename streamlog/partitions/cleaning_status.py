@@ -59,26 +59,26 @@ def cleaning_status(
     backlog = cleaner.backlog.get(group_id) or CleaningBacklog()
     manifest = records.history.manifest
     due_ms = 0
-    holder = ""
+    open_transaction_id = ""
     if is_cleaning_due(records, order := newest_committed_order(records.orders, group.commit_end)):
         due_ms = _elapsed_ms(cleaner.due_since_ms(group_id), now_ms)
-        holder = records.oldest_open_transaction_id(order.rewrite_below)
-    postponed = retention.postponed.get(group_id) if group.is_established_leader else None
+        open_transaction_id = records.oldest_open_transaction_id(order.rewrite_below)
+    postponement = retention.postponed.get(group_id) if group.is_established_leader else None
     return CleaningStatus(
         compacts=config.is_compacted,
         compacted_offset=manifest.compacted_below,
         cleaned_bytes=records.history.size_bytes,
         uncleaned_bytes=sum(
-            each.size for each in records.segments.segments if each.end > manifest.end
+            segment.size for segment in records.segments.segments if segment.end > manifest.end
         ),
         due_ms=due_ms,
         partial_passes=backlog.partial_passes,
         failure_reason=backlog.failure_reason,
         failure=backlog.failure,
         refuses_readers=not records.has_required_compaction,
-        postponed_by=postponed.cause if postponed else "",
-        postponed_ms=_elapsed_ms(postponed.since_ms, now_ms) if postponed else 0,
-        waits_for_transaction=holder,
+        postponed_by=postponement.cause if postponement else "",
+        postponed_ms=_elapsed_ms(postponement.since_ms, now_ms) if postponement else 0,
+        waits_for_transaction=open_transaction_id,
     )
 
 

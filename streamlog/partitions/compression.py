@@ -62,9 +62,11 @@ class BatchRecoder:
         compressor = self._compressors.get(level)
         if compressor is None:
             compressor = self._compressors[level] = new_compressor(level)
-        packed = compressor.compress(draft.payload)
+        compressed_payload = compressor.compress(draft.payload)
         return (
-            _with_payload(draft, CODEC_ZSTD, packed) if len(packed) < len(draft.payload) else draft
+            _with_payload(draft, CODEC_ZSTD, compressed_payload)
+            if len(compressed_payload) < len(draft.payload)
+            else draft
         )
 
     def _decompress(self, draft: BatchDraft, codec: int, max_batch_bytes: int) -> BatchDraft:
@@ -76,15 +78,15 @@ class BatchRecoder:
                 {"max_batch_bytes": str(max_batch_bytes)},
             )
         if draft.format_and_flags & VERSION_MASK == KAFKA_FORMAT_VERSION:
-            plain = decompress(draft.payload, codec)
+            uncompressed_payload = decompress(draft.payload, codec)
         else:
-            plain = decompress_payload(
+            uncompressed_payload = decompress_payload(
                 draft.payload, codec, draft.uncompressed_bytes, self._decompressor
             )
-        return _with_payload(draft, CODEC_NONE, plain)
+        return _with_payload(draft, CODEC_NONE, uncompressed_payload)
 
 
 def _with_payload(draft: BatchDraft, codec: int, payload: bytes) -> BatchDraft:
     flags = draft.format_and_flags & ~_CODEC_MASK | codec << CODEC_SHIFT
-    changed = replace(draft, format_and_flags=flags, payload=payload)
-    return replace(changed, payload_checksum=payload_crc32c(changed, payload))
+    new_draft = replace(draft, format_and_flags=flags, payload=payload)
+    return replace(new_draft, payload_checksum=payload_crc32c(new_draft, payload))

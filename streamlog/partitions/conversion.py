@@ -64,32 +64,32 @@ class BatchConverter:
         self.cached_bytes = 0
 
     async def frames_in_format(
-        self, version: int, stored: bytes, offset: int, max_bytes: int
+        self, version: int, stored_frames: bytes, offset: int, max_bytes: int
     ) -> list[bytes]:
         """Convert stored batches to the format `version`, and return those from `offset` on.
 
         Their total size is at most `max_bytes`, unless the first batch alone is larger. Control batches
         are returned unchanged. Raises CORRUPT_LOG.
         """
-        found: dict[BatchHeader, list[bytes]] = {}
-        missing: dict[BatchHeader, bytes] = {}
-        room = max_bytes
-        for position, header in iterate_frames(stored):
+        frames_by_header: dict[BatchHeader, list[bytes]] = {}
+        payloads_to_convert: dict[BatchHeader, bytes] = {}
+        remaining_bytes = max_bytes
+        for position, header in iterate_frames(stored_frames):
             if header.version == version or header.control:
-                found[header] = [stored[position : position + header.frame_bytes]]
+                frames_by_header[header] = [stored_frames[position : position + header.frame_bytes]]
             else:
-                found[header] = self._cached_frames(header)
-                if not found[header]:
-                    missing[header] = header.payload(stored, position)
-                room -= header.uncompressed_bytes
-            if room <= 0 or len(found) == BATCHES_MAX:
+                frames_by_header[header] = self._cached_frames(header)
+                if not frames_by_header[header]:
+                    payloads_to_convert[header] = header.payload(stored_frames, position)
+                remaining_bytes -= header.uncompressed_bytes
+            if remaining_bytes <= 0 or len(frames_by_header) == BATCHES_MAX:
                 break
-        if missing:
+        if payloads_to_convert:
             async with self._conversion_lock:
-                found |= await self._convert_and_cache(missing)
+                frames_by_header |= await self._convert_and_cache(payloads_to_convert)
         frames: list[bytes] = []
-        for pieces in found.values():
-            for frame in pieces:
+        for batch_frames in frames_by_header.values():
+            for frame in batch_frames:
                 if frames and len(frame) > max_bytes:
                     return frames
                 if frames or read_size_and_offsets(frame, 0)[2] > offset:
@@ -102,23 +102,27 @@ class BatchConverter:
 
         Readers would not get those batches anyway, because a rewritten batch has a different cache key.
         """
-        for header in [each for each in self._cache if each.topic_id == topic_id]:
+        for header in [
+            cached_header for cached_header in self._cache if cached_header.topic_id == topic_id
+        ]:
             self.cached_bytes -= _cache_size_bytes(self._cache.pop(header))
 
     async def _convert_and_cache(
         self, payloads: dict[BatchHeader, bytes]
     ) -> dict[BatchHeader, list[bytes]]:
-        found = {header: self._cached_frames(header) for header in payloads}
-        if missing := [header for header, frames in found.items() if not frames]:
-            found |= await self._worker.run(
-                lambda: {header: convert(header, payloads[header]) for header in missing}
+        frames_by_header = {header: self._cached_frames(header) for header in payloads}
+        if uncached_headers := [
+            header for header, frames in frames_by_header.items() if not frames
+        ]:
+            frames_by_header |= await self._worker.run(
+                lambda: {header: convert(header, payloads[header]) for header in uncached_headers}
             )
-        for header in missing:
-            self._cache[header] = found[header]
-            self.cached_bytes += _cache_size_bytes(found[header])
+        for header in uncached_headers:
+            self._cache[header] = frames_by_header[header]
+            self.cached_bytes += _cache_size_bytes(frames_by_header[header])
         while self.cached_bytes > CACHE_BYTES and len(self._cache) > 1:
             self.cached_bytes -= _cache_size_bytes(self._cache.popitem(last=False)[1])
-        return found
+        return frames_by_header
 
     def _cached_frames(self, header: BatchHeader) -> list[bytes]:
         if header not in self._cache:
@@ -137,38 +141,53 @@ def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
     Raises CORRUPT_LOG.
     """
     frames = []
-    base = header.base_offset
-    other = _to_native if header.version == KAFKA_FORMAT_VERSION else _to_kafka
+    base_offset = header.base_offset
+    to_other_format = _to_native if header.version == KAFKA_FORMAT_VERSION else _to_kafka
     try:
-        for draft in other(header, payload):
+        for draft in to_other_format(header, payload):
             if header.has_append_time:
                 draft.format_and_flags |= APPEND_TIME
                 draft.max_timestamp_ms = header.max_timestamp_ms
             draft.payload_checksum = payload_crc32c(draft, draft.payload)
-            frames.append(draft.frame(base, header.term))
-            base += draft.span
+            frames.append(draft.frame(base_offset, header.term))
+            base_offset += draft.span
     except MalformedPayload as error:
-        raise StreamlogError(Reason.CORRUPT_LOG, f"the batch at offset {base}: {error}") from None
+        raise StreamlogError(
+            Reason.CORRUPT_LOG, f"the batch at offset {base_offset}: {error}"
+        ) from None
     return frames
 
 
 def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
-    plain = decompress(payload, header.codec)
-    at = 0
-    deltas = offset_deltas(header, (record for record, _ in read_kafka_records(plain)))
+    kafka_records = decompress(payload, header.codec)
+    byte_position = 0
+    deltas = offset_deltas(header, (record for record, _ in read_kafka_records(kafka_records)))
     if not deltas:
         yield _draft_from_header(header, FORMAT_VERSION, b"", 0, header.span)
-    done = start = 0  # The records and the offsets that the earlier pieces cover.
-    while at < len(plain):
-        piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
-        records, count, greatest_delta_ms, at = piece or kafka_to_native(plain, at)
+    converted_count = piece_start_delta = (
+        0  # The records and the offsets that the earlier pieces cover.
+    )
+    while byte_position < len(kafka_records):
+        compiled_result = (
+            compiled.codec.kafka_to_native(kafka_records, byte_position) if compiled.codec else None
+        )
+        records, count, greatest_delta_ms, byte_position = compiled_result or kafka_to_native(
+            kafka_records, byte_position
+        )
         span = count
         if is_sparse(header):
-            own = [each - start for each in deltas[done : done + count]]
-            records = _renumber_records(records, own)
-            span = own[-1] + 1 if at < len(plain) else header.span - start
-        done = done + count
-        start = start + span
+            piece_deltas = [
+                delta - piece_start_delta
+                for delta in deltas[converted_count : converted_count + count]
+            ]
+            records = _renumber_records(records, piece_deltas)
+            span = (
+                piece_deltas[-1] + 1
+                if byte_position < len(kafka_records)
+                else header.span - piece_start_delta
+            )
+        converted_count = converted_count + count
+        piece_start_delta = piece_start_delta + span
         draft = _draft_from_header(header, FORMAT_VERSION, records, count, span)
         draft.max_timestamp_ms = header.first_timestamp_ms + greatest_delta_ms
         if header.codec != CODEC_NONE:
@@ -177,8 +196,8 @@ def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
         yield draft
 
 
-def _renumber_records(serialized: bytes, deltas: Sequence[int]) -> bytes:
-    record_set = RecordSet.FromString(serialized)
+def _renumber_records(serialized_records: bytes, deltas: Sequence[int]) -> bytes:
+    record_set = RecordSet.FromString(serialized_records)
     for record, offset_delta in zip(record_set.records, deltas, strict=True):
         record.offset_delta = offset_delta
     return record_set.SerializeToString()

@@ -94,5 +94,7 @@ class TrafficCounters:
 
     def prune(self, exists: Callable[[int], bool]) -> None:
         """Drop the counters of deleted topics."""
-        for topic_id in [known for known in self._topics if not exists(known)]:
+        for topic_id in [
+            counted_topic_id for counted_topic_id in self._topics if not exists(counted_topic_id)
+        ]:
             del self._topics[topic_id]

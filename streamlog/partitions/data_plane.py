@@ -72,8 +72,8 @@ class DataPlane:
         )
         self.racks = RackRouter(config.node_id, view, raft, self.leader_calls, self._tasks)
         self.remote_cache = remote
-        shared = TieringResources(remote.store, settings, clock, ports.random)
-        self.tiering = TieringScheduler(shared, view, raft, self.partitions, self._tasks)
+        tiering_resources = TieringResources(remote.store, settings, clock, ports.random)
+        self.tiering = TieringScheduler(tiering_resources, view, raft, self.partitions, self._tasks)
         self.retention = RetentionEnforcer(cluster, raft, self.partitions, clock, self.tiering)
         self.cleaner = Cleaner(settings, view, raft, logs_to_clean, clock, ports.random)
         settings.on_change(self._resize_budgets)

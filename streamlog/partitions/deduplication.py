@@ -59,32 +59,38 @@ class Deduplicator:
         partition.proposer.flush_producer(draft.producer_id)  # For `_is_new_batch`.
         since_ms = now_ms - config.deduplication_window_ms
         index = self._ids.index(partition, since_ms)
-        sent = decode_payload(
+        sent_record_set = decode_payload(
             draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
         )
-        if not (ids := valid_record_ids(sent)):
+        if not (record_ids := valid_record_ids(sent_record_set)):
             raise StreamlogError(
                 Reason.INVALID_BATCH,
                 f"a batch with ids has at most {format_.IDS_PER_BATCH_MAX} records (this one"
                 f" {draft.span}), each with a record_id of 1 to {format_.ID_BYTES_MAX} bytes",
             )
-        offsets: dict[bytes, int] = {}
-        new: dict[bytes, Record] = {}
-        for record_id, record in zip(ids, sent.records, strict=True):
+        offsets_by_id: dict[bytes, int] = {}
+        new_records_by_id: dict[bytes, Record] = {}
+        for record_id, record in zip(record_ids, sent_record_set.records, strict=True):
             if (position := index.positions.get(record_id)) and position[1] > since_ms:
-                offsets[record_id] = position[0]
+                offsets_by_id[record_id] = position[0]
             else:
-                new.setdefault(record_id, record)
-        if not new:
-            committed = partition.when_committed(max(offsets.values()) + 1)
-            append = PartitionAppendResult(committed, offsets[ids[0]], duplicate=True)
+                new_records_by_id.setdefault(record_id, record)
+        if not new_records_by_id:
+            commit_future = partition.when_committed(max(offsets_by_id.values()) + 1)
+            append = PartitionAppendResult(
+                commit_future, offsets_by_id[record_ids[0]], duplicate=True
+            )
         else:
             # A retry that arrives after the window stays whole, so its sequence identifies it.
             if _is_new_batch(partition, draft):
-                if full := self._ids.capacity_error(index, len(new), holder):
-                    raise full
-                if len(new) < len(ids):
-                    draft = self._rebuild_batch_with(draft, RecordSet(records=new.values()))
+                if capacity_error := self._ids.capacity_error(
+                    index, len(new_records_by_id), holder
+                ):
+                    raise capacity_error
+                if len(new_records_by_id) < len(record_ids):
+                    draft = self._rebuild_batch_with(
+                        draft, RecordSet(records=new_records_by_id.values())
+                    )
                     check_batch_size(draft.payload, config.max_batch_bytes)
             # Stamping recomputes the checksum.
             draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
@@ -96,26 +102,33 @@ class Deduplicator:
             )
             if append.error or append.duplicate:
                 return append
-            self._ids.add(index, StoredRecordIds(tuple(new), append.base_offset, now_ms, holder))
-            offsets.update((each, offset) for offset, each in enumerate(new, append.base_offset))
-            append.removed_duplicates = len(ids) - len(new)
-        if len(new) < len(ids):
-            append.offsets = [offsets[each] for each in ids]
+            self._ids.add(
+                index, StoredRecordIds(tuple(new_records_by_id), append.base_offset, now_ms, holder)
+            )
+            offsets_by_id.update(
+                (new_id, offset)
+                for offset, new_id in enumerate(new_records_by_id, append.base_offset)
+            )
+            append.removed_duplicates = len(record_ids) - len(new_records_by_id)
+        if len(new_records_by_id) < len(record_ids):
+            append.offsets = [offsets_by_id[sent_id] for sent_id in record_ids]
         return append
 
-    def _rebuild_batch_with(self, draft: BatchDraft, kept: RecordSet) -> BatchDraft:
-        for number, record in enumerate(kept.records):
-            record.offset_delta = number
-        is_plain = draft.codec == format_.CODEC_NONE
-        encoded = encode_payload(kept, None if is_plain else self._compressor)
+    def _rebuild_batch_with(self, draft: BatchDraft, kept_record_set: RecordSet) -> BatchDraft:
+        for index, record in enumerate(kept_record_set.records):
+            record.offset_delta = index
+        is_uncompressed = draft.codec == format_.CODEC_NONE
+        encoded_payload = encode_payload(
+            kept_record_set, None if is_uncompressed else self._compressor
+        )
         flags = draft.format_and_flags & ~format_.CODEC_MASK
         return replace(
             draft,
-            format_and_flags=flags | encoded.codec << format_.CODEC_SHIFT,
-            last_offset_delta=len(kept.records) - 1,
-            record_count=len(kept.records),
-            uncompressed_bytes=encoded.uncompressed_bytes,
-            payload=encoded.payload,
+            format_and_flags=flags | encoded_payload.codec << format_.CODEC_SHIFT,
+            last_offset_delta=len(kept_record_set.records) - 1,
+            record_count=len(kept_record_set.records),
+            uncompressed_bytes=encoded_payload.uncompressed_bytes,
+            payload=encoded_payload.payload,
         )
 
 
@@ -123,7 +136,9 @@ def _is_new_batch(partition: LocalPartition, draft: BatchDraft) -> bool:
     if not draft.has_producer:
         return True
     try:
-        seen = partition.log.check_sequence(draft.producer_id, draft.producer_epoch, 0, draft.span)
+        sequence_check = partition.log.check_sequence(
+            draft.producer_id, draft.producer_epoch, 0, draft.span
+        )
     except StreamlogError:
         return False
-    return isinstance(seen, FreshBatch)
+    return isinstance(sequence_check, FreshBatch)

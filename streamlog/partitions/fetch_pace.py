@@ -43,10 +43,10 @@ class FetchPacer:
         self._burst_bytes_left -= size_bytes
         if self._burst_bytes_left > 0:
             return
-        appended = self._appended_bytes() - self._appended_bytes_at_last_burst
-        self._appended_bytes_at_last_burst += appended
-        self._burst_bytes = self._burst_bytes_left = BURST_BYTES + CATCH_UP_FACTOR * appended
-        if appended:
+        new_bytes = self._appended_bytes() - self._appended_bytes_at_last_burst
+        self._appended_bytes_at_last_burst += new_bytes
+        self._burst_bytes = self._burst_bytes_left = BURST_BYTES + CATCH_UP_FACTOR * new_bytes
+        if new_bytes:
             self._pacing_ends_at_s = self._loop.time() + QUIET_AFTER_S
         if self._loop.time() < self._pacing_ends_at_s:
             await asyncio.sleep(PAUSE_S)

@@ -45,34 +45,46 @@ async def validate_kafka_batch(
         is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
     if is_quick:
         try:
-            plain = decompress(payload, codec, ON_LOOP_INFLATED_BYTES_MAX)
+            uncompressed_payload = decompress(payload, codec, ON_LOOP_INFLATED_BYTES_MAX)
         except MalformedPayload:
             pass  # The worker decides whether it is large or invalid.
         else:
-            if deltas := _check_with_compiled_codec(draft, plain):
-                return _complete_draft(draft, plain, compacted_topic, *deltas)
+            if timestamp_deltas := _check_with_compiled_codec(draft, uncompressed_payload):
+                return _complete_draft(
+                    draft, uncompressed_payload, compacted_topic, *timestamp_deltas
+                )
     return await worker.run(lambda: _validate_on_worker(draft, config, compacted_topic))
 
 
 def _validate_on_worker(draft: BatchDraft, config: TopicConfig, compacted_topic: str) -> BatchDraft:
     try:
-        plain = decompress(draft.payload, draft.codec)
-        deltas = _check_with_compiled_codec(draft, plain) or check_kafka_records(
-            plain, draft.record_count
-        )
+        uncompressed_payload = decompress(draft.payload, draft.codec)
+        timestamp_deltas = _check_with_compiled_codec(
+            draft, uncompressed_payload
+        ) or check_kafka_records(uncompressed_payload, draft.record_count)
     except MalformedPayload as error:
         raise StreamlogError(Reason.INVALID_BATCH, str(error)) from None
-    draft = _complete_draft(draft, plain, compacted_topic, *deltas)
+    draft = _complete_draft(draft, uncompressed_payload, compacted_topic, *timestamp_deltas)
     # Use a new recoder, because threads cannot share one.
     return draft if config.compression_type == "producer" else BatchRecoder().recode(draft, config)
 
 
-def _check_with_compiled_codec(draft: BatchDraft, plain: bytes) -> tuple[int, int] | None:
-    return compiled.codec.check_kafka_records(plain, draft.record_count) if compiled.codec else None
+def _check_with_compiled_codec(
+    draft: BatchDraft, uncompressed_payload: bytes
+) -> tuple[int, int] | None:
+    return (
+        compiled.codec.check_kafka_records(uncompressed_payload, draft.record_count)
+        if compiled.codec
+        else None
+    )
 
 
 def _complete_draft(
-    draft: BatchDraft, plain: bytes, compacted_topic: str, least_ms: int, greatest_ms: int
+    draft: BatchDraft,
+    uncompressed_payload: bytes,
+    compacted_topic: str,
+    min_delta_ms: int,
+    max_delta_ms: int,
 ) -> BatchDraft:
     """Check a Kafka batch's keys and timestamps, and set its largest timestamp, size and checksum.
 
@@ -80,11 +92,13 @@ def _complete_draft(
     header.
     """
     if compacted_topic:
-        refuse_keyless_record(compacted_topic, first_without_key(plain, is_kafka=True))
-    for delta_ms in (0, least_ms, greatest_ms):
+        refuse_keyless_record(
+            compacted_topic, first_without_key(uncompressed_payload, is_kafka=True)
+        )
+    for delta_ms in (0, min_delta_ms, max_delta_ms):
         if abs(timestamp_ms := draft.first_timestamp_ms + delta_ms) > TIMESTAMP_MS_MAX:
             raise invalid_field_error("a timestamp", timestamp_ms, "-2^62 + 1 to 2^62 - 1")
-    draft.max_timestamp_ms = draft.first_timestamp_ms + greatest_ms
-    draft.uncompressed_bytes = len(plain)
+    draft.max_timestamp_ms = draft.first_timestamp_ms + max_delta_ms
+    draft.uncompressed_bytes = len(uncompressed_payload)
     draft.payload_checksum = payload_crc32c(draft, draft.payload)
     return draft

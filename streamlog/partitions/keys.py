@@ -20,7 +20,7 @@ ALL_HAVE_KEYS: Final = -1
 
 
 def missing_key_error(
-    topic: str, which: str = "the record", index: int | None = None
+    topic: str, record_label: str = "the record", index: int | None = None
 ) -> StreamlogError:
     """Return the INVALID_BATCH error for a record without a key in a compacted topic.
 
@@ -28,7 +28,7 @@ def missing_key_error(
     """
     return StreamlogError(
         Reason.INVALID_BATCH,
-        f"{which} has no key, and topic {topic!r} is compacted: give every record a key, or send"
+        f"{record_label} has no key, and topic {topic!r} is compacted: give every record a key, or send"
         " it to a topic that is not compacted",
         {"topic": topic} | ({} if index is None else {"record_index": str(index)}),
     )
@@ -40,23 +40,27 @@ def refuse_keyless_record(topic: str, index: int) -> None:
         raise missing_key_error(topic, f"the record at index {index} of the batch", index)
 
 
-def first_without_key(plain: bytes, is_kafka: bool) -> int:
+def first_without_key(uncompressed_payload: bytes, is_kafka: bool) -> int:
     """Return the index of the first record without a key in a valid payload, or ALL_HAVE_KEYS.
 
-    `plain` is the uncompressed payload. For Kafka's format, this may fall back on slow Python code.
+    `uncompressed_payload` is the uncompressed payload. For Kafka's format, this may fall back on slow Python code.
     Call it on the event loop only for a Kafka payload that the C extension has validated.
     """
-    index = compiled.codec.first_without_key(plain, is_kafka) if compiled.codec else None
-    return reference_first_without_key(plain, is_kafka) if index is None else index
+    index = (
+        compiled.codec.first_without_key(uncompressed_payload, is_kafka) if compiled.codec else None
+    )
+    return reference_first_without_key(uncompressed_payload, is_kafka) if index is None else index
 
 
-def reference_first_without_key(plain: bytes, is_kafka: bool) -> int:
+def reference_first_without_key(uncompressed_payload: bytes, is_kafka: bool) -> int:
     """Do the work of `first_without_key` in Python, for when the C extension cannot.
 
     The C code must give the same results as this function.
     """
     if is_kafka:
-        has_key = [record.key is not None for record, _ in read_kafka_records(plain)]
+        has_key = [record.key is not None for record, _ in read_kafka_records(uncompressed_payload)]
     else:
-        has_key = list(map(methodcaller("HasField", "key"), RecordSet.FromString(plain).records))
+        has_key = list(
+            map(methodcaller("HasField", "key"), RecordSet.FromString(uncompressed_payload).records)
+        )
     return ALL_HAVE_KEYS if all(has_key) else has_key.index(False)

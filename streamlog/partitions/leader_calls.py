@@ -54,9 +54,9 @@ RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
 
 
-def leader_unavailable_error(why: str) -> StreamlogError:
+def leader_unavailable_error(error_message: str) -> StreamlogError:
     """Return the retriable LEADER_NOT_AVAILABLE error, for a call that has had no effect."""
-    return StreamlogError(Reason.LEADER_NOT_AVAILABLE, why, retry_after_ms=50)
+    return StreamlogError(Reason.LEADER_NOT_AVAILABLE, error_message, retry_after_ms=50)
 
 
 class PartitionLeaderCalls:
@@ -85,15 +85,17 @@ class PartitionLeaderCalls:
     def register(
         self,
         method: str,
-        kind: type[RequestT],
+        request_type: type[RequestT],
         handler: Callable[[LocalPartition, RequestT], Awaitable[Message]],
     ) -> None:
         """Register the function that handles calls of `method` for the partitions that this node leads.
 
-        `kind` is the protobuf type of the request. A running handler is cancelled if its caller is
+        `request_type` is the protobuf type of the request. A running handler is cancelled if its caller is
         cancelled.
         """
-        self.register_with_owner(method, kind, lambda at, request, _: handler(at, request))
+        self.register_with_owner(
+            method, request_type, lambda partition, request, _: handler(partition, request)
+        )
 
     def register_with_owner(
         self,
@@ -115,8 +117,12 @@ class PartitionLeaderCalls:
 
     def leader_of(self, partition: PartitionId) -> NodeId | None:
         """Return the live node that leads the partition, or None if this node knows of none."""
-        placed = self._view.partition(*partition)
-        leader = known_leader(self._host, self._node_id, placed.group_id) if placed else None
+        partition_metadata = self._view.partition(*partition)
+        leader = (
+            known_leader(self._host, self._node_id, partition_metadata.group_id)
+            if partition_metadata
+            else None
+        )
         return None if leader is None else leader.node_id
 
     def connect(self, node_id: NodeId) -> NetworkChannel | None:
@@ -159,11 +165,11 @@ class PartitionLeaderCalls:
             return response
         if leader is None or (link := self._link_to(leader)) is None:
             raise leader_unavailable_error(f"no leader of {self._partition_name(to)} is known")
-        data = request.SerializeToString(deterministic=True)
-        sent = CallRequest(
-            method=method, topic_id=to[0], partition=to[1], request=data, owner=owner
+        serialized_request = request.SerializeToString(deterministic=True)
+        call_request = CallRequest(
+            method=method, topic_id=to[0], partition=to[1], request=serialized_request, owner=owner
         )
-        return parse(answer, await link.call(sent))
+        return parse(answer, await link.call(call_request))
 
     def _link_to(self, node_id: NodeId) -> _CallLink | None:
         link = self._links.get(node_id)
@@ -177,22 +183,24 @@ class PartitionLeaderCalls:
         return link
 
     async def _handle_locally(
-        self, to: PartitionId, method: str, request: Message, owner: Owner | None
+        self, partition_id: PartitionId, method: str, request: Message, owner: Owner | None
     ) -> Any:
-        if self._view.partition(*to) is None:
+        if self._view.partition(*partition_id) is None:
             raise leader_unavailable_error(
-                f"node {self._node_id} does not know {self._partition_name(to)}"
+                f"node {self._node_id} does not know {self._partition_name(partition_id)}"
             )
         try:
             return await self._handlers[method][1](
-                self._partitions.find_leader(*to), request, owner
+                self._partitions.find_leader(*partition_id), request, owner
             )
         except Exception as failure:
             error = to_streamlog_error(failure)
         if error.reason is Reason.OFFSET_NOT_AVAILABLE:
-            raise leader_unavailable_error(f"{self._partition_name(to)}: {error.message}")
+            raise leader_unavailable_error(f"{self._partition_name(partition_id)}: {error.message}")
         if error.reason is Reason.NOT_LEADER:
-            raise leader_unavailable_error(f"the leader of {self._partition_name(to)} is changing")
+            raise leader_unavailable_error(
+                f"the leader of {self._partition_name(partition_id)} is changing"
+            )
         raise error
 
     def _partition_name(self, partition: PartitionId) -> str:
@@ -201,33 +209,33 @@ class PartitionLeaderCalls:
 
     async def _serve_call_stream(self, stream: ServerStream) -> None:
         tasks = TaskOwner(self._on_defect)
-        answers = ProtobufOutbox()
-        running: dict[int, asyncio.Task[None] | None] = {}
+        outbox = ProtobufOutbox()
+        tasks_by_call_id: dict[int, asyncio.Task[None] | None] = {}
 
         async def answer(call: CallRequest) -> None:
             try:
                 request = parse(self._handlers[call.method][0], call.request)
                 owner = call.owner if call.HasField("owner") else None
-                to = call.topic_id, call.partition
-                result = await self._handle_locally(to, call.method, request, owner)
+                partition_id = call.topic_id, call.partition
+                result = await self._handle_locally(partition_id, call.method, request, owner)
                 data = result.SerializeToString(deterministic=True)
                 response = CallResponse(id=call.id, response=data)
             except Exception as error:
                 response = CallResponse(id=call.id, error=to_proto(to_streamlog_error(error)))
-            running.pop(call.id, None)
-            answers.put(response)
+            tasks_by_call_id.pop(call.id, None)
+            outbox.put(response)
 
         def take(data: bytes) -> None:
             call = parse(CallRequest, data)
             if call.method:
-                running[call.id] = tasks.start(answer(call), call.method)
+                tasks_by_call_id[call.id] = tasks.start(answer(call), call.method)
             elif not call.id:
-                answers.put(CallResponse())
-            elif task := running.pop(call.id, None):
+                outbox.put(CallResponse())
+            elif task := tasks_by_call_id.pop(call.id, None):
                 task.cancel()
 
         try:
-            await run_duplex(receive_until_silent(stream, take), answers.drain(stream), drain=False)
+            await run_duplex(receive_until_silent(stream, take), outbox.drain(stream), drain=False)
         finally:
             await tasks.stop()
 
@@ -262,13 +270,13 @@ class _CallLink:
 
     async def call(self, request: CallRequest) -> bytes:
         if max(len(self._open_calls), len(self._requests.unsent)) >= CALLS_MAX:
-            why = f"{CALLS_MAX} calls to node {self._node_id} are open"
-            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
+            error_message = f"{CALLS_MAX} calls to node {self._node_id} are open"
+            raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=100)
         request.id = self._last_call_id = self._last_call_id + 1
-        answer = self._open_calls[request.id] = self._loop.create_future()
+        response_future = self._open_calls[request.id] = self._loop.create_future()
         self._requests.put(request)
         try:
-            response: CallResponse | None = await answer
+            response: CallResponse | None = await response_future
         except asyncio.CancelledError:
             self._requests.put(CallRequest(id=request.id))
             raise

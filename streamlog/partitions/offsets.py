@@ -31,8 +31,10 @@ async def list_offsets(
     """
 
     async def answer(query: Query) -> Answer:
-        blank = Answer(topic_id=query.topic_id, partition=query.partition)
-        return await answer_from_local_leader(partitions, blank, partial(_fill_answer, query))
+        empty_answer = Answer(topic_id=query.topic_id, partition=query.partition)
+        return await answer_from_local_leader(
+            partitions, empty_answer, partial(_fill_answer, query)
+        )
 
     answers = await answer_each_in_order("queries", request.queries, answer)
     return log_service_pb2.ListOffsetsResponse(answers=answers)
@@ -51,13 +53,17 @@ async def _skip_aborted_batches(partition: LocalPartition, offset: Offset) -> Of
 
     Consumers never receive those batches, so they would otherwise look like lag that never ends.
     """
-    table = partition.log.records.transactions
-    end = partition.creation.offset_at(table.aborted_end) if table is not None else 0
+    transactions = partition.log.records.transactions
+    aborted_end_offset = (
+        partition.creation.offset_at(transactions.aborted_end) if transactions is not None else 0
+    )
     for _ in range(ABORTED_BYTES_MAX // READ_BYTES):
-        at = max(offset, partition.start)
-        if at >= min(end, partition.readable_end) or not partition.has_data_at(at):
+        read_offset = max(offset, partition.start)
+        if read_offset >= min(
+            aborted_end_offset, partition.readable_end
+        ) or not partition.has_data_at(read_offset):
             break
-        for _, header in iterate_frames(await partition.read(at, READ_BYTES)):
+        for _, header in iterate_frames(await partition.read(read_offset, READ_BYTES)):
             if header.record_count and not header.control:
                 return offset
             offset = Offset(max(offset, header.end_offset))
@@ -79,14 +85,16 @@ async def _look_up_offset(
         case log_service_pb2.OFFSET_SPEC_RECORD:
             answer.log_start_offset = partition.first_offset()
             answer.high_watermark = end = partition.readable_end
-            found = await partition.record_at(
+            offset_and_timestamp = await partition.record_at(
                 await _skip_aborted_batches(partition, Offset(query.offset))
             )
-            if (held_at := partition.open_transaction_offset) is not None:
-                answer.held_at = held_at
-                answer.held_by_transaction = bool(found and found[0] >= held_at)
+            if (open_transaction_offset := partition.open_transaction_offset) is not None:
+                answer.held_at = open_transaction_offset
+                answer.held_by_transaction = bool(
+                    offset_and_timestamp and offset_and_timestamp[0] >= open_transaction_offset
+                )
             answer.has_holes = has_holes(partition.group)
-            return found or (max(query.offset, end), None)
+            return offset_and_timestamp or (max(query.offset, end), None)
         case _:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,

@@ -115,17 +115,28 @@ class CleaningOrderIssuer:
         """
         erasure = Erasure.from_keys(keys, salt)
 
-        def plan(last: CleaningOrder) -> CleaningOrder:
-            waiting = (each.erasure for each in pending_tier_erasures(self._log.orders))
-            count = sum(len(each.digests) for each in waiting if each)
-            if count + len(keys) > UNERASED_KEYS_MAX:
-                why = (
-                    f"{count} keys still wait to be erased in the object store, and the limit is"
+        def plan(last_order: CleaningOrder) -> CleaningOrder:
+            pending_erasures = (
+                pending_order.erasure for pending_order in pending_tier_erasures(self._log.orders)
+            )
+            pending_key_count = sum(
+                len(pending_erasure.digests)
+                for pending_erasure in pending_erasures
+                if pending_erasure
+            )
+            if pending_key_count + len(keys) > UNERASED_KEYS_MAX:
+                error_message = (
+                    f"{pending_key_count} keys still wait to be erased in the object store, and the limit is"
                     f" {UNERASED_KEYS_MAX}; `streamlog doctor` shows whether the store fails"
                 )
-                raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
-            noted = last.position if is_noted else last.last_erasure
-            return replace(last, rewrite_below=last.position, erasure=erasure, last_erasure=noted)
+                raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=1_000)
+            last_erasure_position = last_order.position if is_noted else last_order.last_erasure
+            return replace(
+                last_order,
+                rewrite_below=last_order.position,
+                erasure=erasure,
+                last_erasure=last_erasure_position,
+            )
 
         order = await self.issue_order(plan)
         assert order is not None
@@ -135,9 +146,9 @@ class CleaningOrderIssuer:
         start = self._group.creation.offset_at(position)
         data_start = await self._data_end_before(position)
         await self._issue_order_locked(
-            lambda last: (
-                replace(last, start=start, data_start=data_start)
-                if start > start_offset(self._group) and start >= last.start
+            lambda last_order: (
+                replace(last_order, start=start, data_start=data_start)
+                if start > start_offset(self._group) and start >= last_order.start
                 else None
             )
         )
@@ -148,15 +159,17 @@ class CleaningOrderIssuer:
         group = self._group
         log = self._log
         term = group.term
-        last = log.records.last_cleaning_order
-        if not last.defines_partition_start:
+        last_order = log.records.last_cleaning_order
+        if not last_order.defines_partition_start:
             # So far the Raft log has determined the start. A caller may have left a move behind.
             start = max([group.start, *(start for _, start in log.log_starts)])
-            if (offset := group.creation.offset_at(start)) > last.start:
-                last = replace(last, start=offset, data_start=await self._data_end_before(start))
+            if (offset := group.creation.offset_at(start)) > last_order.start:
+                last_order = replace(
+                    last_order, start=offset, data_start=await self._data_end_before(start)
+                )
         if not group.is_established_leader or group.term != term:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
-        if (order := plan(replace(last, position=log.end.end, erasure=None))) is not None:
+        if (order := plan(replace(last_order, position=log.end.end, erasure=None))) is not None:
             clock = log.segment_log.directory.resources.clock
             draft = cleaning_order_draft(group.creation, order, clock.wall_ms())
             await asyncio.shield(group.propose_control(draft).committed)

@@ -151,13 +151,13 @@ class LocalPartition:
                 proposer.flush_producer(draft.producer_id)
                 if draft.format_and_flags & TRANSACTIONAL or self.log.records.transactions:
                     self.transactions.check_batch(draft)
-                seen = self.log.check_sequence(
+                sequence_check = self.log.check_sequence(
                     draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
                 )
-                if isinstance(seen, DuplicateBatch):
+                if isinstance(sequence_check, DuplicateBatch):
                     return PartitionAppendResult(
-                        self.when_committed(seen.last_offset + 1),
-                        base_offset=seen.base_offset,
+                        self.when_committed(sequence_check.last_offset + 1),
+                        base_offset=sequence_check.base_offset,
                         duplicate=True,
                     )
             if expected_end_offset is not None and expected_end_offset != self.log.data_end:
@@ -183,13 +183,17 @@ class LocalPartition:
         The error may depend on uncommitted entries, or on this node still being the leader. None means
         that the error may be sent now.
         """
-        reached = self.when_position_committed(self.log.end.end)
+        commit_future = self.when_position_committed(self.log.end.end)
         if refusal.reason not in (Reason.CONDITION_FAILED, Reason.OUT_OF_ORDER_SEQUENCE):
-            return reached
+            return commit_future
         # A newer leader may have stored the records that this one misses.
-        both = asyncio.gather(self.group.begin_read_barrier(), *([reached] if reached else []))
-        both.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return both
+        barrier_and_commit = asyncio.gather(
+            self.group.begin_read_barrier(), *([commit_future] if commit_future else [])
+        )
+        barrier_and_commit.add_done_callback(
+            lambda future: future.cancelled() or future.exception()
+        )
+        return barrier_and_commit
 
     def is_retry_of_stored_batch(self, draft: BatchDraft) -> bool:
         """Return whether `append` would treat the batch as a retry of one that is already in the log."""
@@ -197,19 +201,19 @@ class LocalPartition:
             return False
         self.proposer.flush_producer(draft.producer_id)
         try:
-            seen = self.log.check_sequence(
+            sequence_check = self.log.check_sequence(
                 draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
             )
         except StreamlogError as refusal:
             return refusal.reason is Reason.DUPLICATE_SEQUENCE
-        return isinstance(seen, DuplicateBatch)
+        return isinstance(sequence_check, DuplicateBatch)
 
     def _check_inflight_limit(self, producer_id: int) -> None:
-        uncommitted = self.proposer.uncommitted_batches(producer_id)
-        if uncommitted >= UNCOMMITTED_BATCHES_PER_PRODUCER:
+        uncommitted_count = self.proposer.uncommitted_batches(producer_id)
+        if uncommitted_count >= UNCOMMITTED_BATCHES_PER_PRODUCER:
             raise StreamlogError(
                 Reason.TOO_MANY_INFLIGHT,
-                f"producer {producer_id} has {uncommitted} uncommitted batches on partition "
+                f"producer {producer_id} has {uncommitted_count} uncommitted batches on partition "
                 f"{self.number}, at most {UNCOMMITTED_BATCHES_PER_PRODUCER} are allowed",
                 retry_after_ms=10,
             )
@@ -279,16 +283,20 @@ class LocalPartition:
         yet how far the log is committed.
         """
         end = self.readable_end
-        beyond = self.group.is_established_leader and offset > self.creation.offset_at(
+        is_beyond_log_end = self.group.is_established_leader and offset > self.creation.offset_at(
             self.log.end.end
         )
-        if offset < self.start or beyond:
+        if offset < self.start or is_beyond_log_end:
             raise OffsetOutOfRange(offset, self.start, end)
         if offset >= end or (
             not self.group.is_established_leader and self._has_uncommitted_removals()
         ):
             return False
-        if uncommitted or (held_at := self.open_transaction_offset) is None or offset < held_at:
+        if (
+            uncommitted
+            or (transaction_offset := self.open_transaction_offset) is None
+            or offset < transaction_offset
+        ):
             return True
         # Nothing wakes a reader when the log's state is rebuilt, so its read must tell it to retry.
         return not self.log.segment_log.state.exact
@@ -342,7 +350,7 @@ class LocalPartition:
             raise OffsetOutOfRange(offset, self.start, self.readable_end) from None
 
     def _prepare_read_at(
-        self, offset: Offset, uncommitted: bool
+        self, offset: Offset, is_read_uncommitted: bool
     ) -> tuple[StoredRecords, Position, LogTransactions | None]:
         """Return what a read at this offset needs: the records, where to stop, and the transactions.
 
@@ -357,16 +365,16 @@ class LocalPartition:
                 f"this replica of partition {self.number} must catch up with its compaction first",
                 retry_after_ms=200,
             )
-        if uncommitted or (transactions := records.transactions) is None:
+        if is_read_uncommitted or (transactions := records.transactions) is None:
             return records, end, None
-        stable = records.stable_end(end)
-        if stable < end and offset >= self.creation.offset_at(stable):
+        stable_end = records.stable_end(end)
+        if stable_end < end and offset >= self.creation.offset_at(stable_end):
             raise StreamlogError(  # A truncation has removed a marker since `has_data_at`.
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"a transaction is open in partition {self.number}",
                 retry_after_ms=50,
             )
-        return records, stable, transactions
+        return records, stable_end, transactions
 
     @property
     def data_end(self) -> Offset:
@@ -395,9 +403,11 @@ class LocalPartition:
             if self.is_leader:
                 self._check_established_leader()
             if self.log.orders:
-                _, ordered = self.log.records.start(self.group.start, self.group.commit_end)
-                if ordered is not None:
-                    return ordered
+                _, start_from_order = self.log.records.start(
+                    self.group.start, self.group.commit_end
+                )
+                if start_from_order is not None:
+                    return start_from_order
             if (start := self.group.start) == self._cached_data_start[0]:
                 return self._cached_data_start[1]
             try:
@@ -429,8 +439,12 @@ class LocalPartition:
         `last_offset`.
         """
         end = await self.last_offset()
-        found = await self._find_first_record(self.start, timestamp_ms)
-        return (end, None) if found is None or found[0] >= end else found
+        offset_and_timestamp = await self._find_first_record(self.start, timestamp_ms)
+        return (
+            (end, None)
+            if offset_and_timestamp is None or offset_and_timestamp[0] >= end
+            else offset_and_timestamp
+        )
 
     async def newest_record(self) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record with the largest timestamp.
@@ -439,19 +453,19 @@ class LocalPartition:
         or uncommitted records. Raises as `last_offset` does.
         """
         end = await self.last_offset()
-        newest = None
+        newest_match = None
         low_ms = 0
         high_ms = TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
             middle_ms = (low_ms + high_ms) // 2
-            found = await self._find_first_record(self.start, middle_ms)
-            if found is None or found[0] >= end:
+            offset_and_timestamp = await self._find_first_record(self.start, middle_ms)
+            if offset_and_timestamp is None or offset_and_timestamp[0] >= end:
                 high_ms = middle_ms - 1
             else:
-                newest = found
-                low_ms = found[1] + 1
+                newest_match = offset_and_timestamp
+                low_ms = offset_and_timestamp[1] + 1
             await asyncio.sleep(0)
-        return newest
+        return newest_match
 
     async def record_at(self, offset: Offset) -> tuple[Offset, int] | None:
         """Return the offset and timestamp of the first record from `offset` on, or None.
@@ -462,15 +476,15 @@ class LocalPartition:
         OFFSET_NOT_AVAILABLE.
         """
         self._check_established_leader()
-        at = max(offset, self.start)
+        search_offset = max(offset, self.start)
         end = self.readable_end
         tier = self.log.orders[-1].tier if self.log.orders else None
-        if tier is not None and at < self.log.records.remote_end:
+        if tier is not None and search_offset < self.log.records.remote_end:
             with suppress(TimeoutError, StreamlogError):
                 async with asyncio.timeout(LAG_TIMEOUT_S):
-                    return await self._find_first_record(at)
-            return at, max(tier.max_timestamp_ms, 0)
-        return await self._find_first_record(at) if at < end else None
+                    return await self._find_first_record(search_offset)
+            return search_offset, max(tier.max_timestamp_ms, 0)
+        return await self._find_first_record(search_offset) if search_offset < end else None
 
     async def _find_first_record(
         self, offset: Offset, timestamp_ms: int | None = None

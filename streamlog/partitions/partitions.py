@@ -36,20 +36,20 @@ class LocalPartitions(CallerBoundService):
         self.permit.require(topic_id)
         return self._find_in_topic(topic, number)
 
-    def _find_in_topic(self, topic: Topic, number: int) -> LocalPartition:
-        if not 0 <= number < len(topic.partitions):
+    def _find_in_topic(self, topic: Topic, partition_number: int) -> LocalPartition:
+        if not 0 <= partition_number < len(topic.partitions):
             raise StreamlogError(
                 Reason.UNKNOWN_PARTITION,
-                f"topic {topic.name!r} has no partition {number}; it has 0 to "
+                f"topic {topic.name!r} has no partition {partition_number}; it has 0 to "
                 f"{len(topic.partitions) - 1}",
             )
-        group_id = topic.partitions[number].group_id
+        group_id = topic.partitions[partition_number].group_id
         group = self._host.groups.get(group_id)
-        known = self._partitions.get(group_id)
-        if known is not None and known.group is group:
-            return known
-        if known is not None:
-            known.close()
+        cached_partition = self._partitions.get(group_id)
+        if cached_partition is not None and cached_partition.group is group:
+            return cached_partition
+        if cached_partition is not None:
+            cached_partition.close()
             del self._partitions[group_id]
         if group is None:
             raise self._not_leader_error(group_id)
@@ -100,9 +100,9 @@ class LocalPartitions(CallerBoundService):
             partition.close()
 
     def _not_leader_error(self, group_id: int) -> StreamlogError:
-        known = known_leader(self._host, self._node_id, group_id)
-        address = None if known is None else self._view.address_of(known.node_id, self.listener)
-        if known is None or address is None:
+        leader = known_leader(self._host, self._node_id, group_id)
+        address = None if leader is None else self._view.address_of(leader.node_id, self.listener)
+        if leader is None or address is None:
             return StreamlogError(
                 Reason.LEADER_NOT_AVAILABLE,
                 f"no leader of group {group_id} is known: an election is under way",
@@ -110,10 +110,10 @@ class LocalPartitions(CallerBoundService):
             )
         return StreamlogError(
             Reason.NOT_LEADER,
-            f"node {known.node_id} at {address} leads group {group_id}",
+            f"node {leader.node_id} at {address} leads group {group_id}",
             {
-                "leader_node_id": str(known.node_id),
+                "leader_node_id": str(leader.node_id),
                 "leader_address": address,
-                "leader_term": str(known.term),
+                "leader_term": str(leader.term),
             },
         )

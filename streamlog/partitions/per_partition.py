@@ -37,12 +37,14 @@ PartitionAnswerT = TypeVar("PartitionAnswerT", bound=PartitionAnswer)
 
 
 async def answer_each_in_order(
-    what: str, questions: Sequence[QuestionT], answer: Callable[[QuestionT], Awaitable[AnswerT]]
+    field_name: str,
+    questions: Sequence[QuestionT],
+    answer: Callable[[QuestionT], Awaitable[AnswerT]],
 ) -> list[AnswerT]:
     """Answer each question, and return the answers in the same order.
 
     Args:
-        what: The name of the questions in the request, for the error message.
+        field_name: The name of the questions in the request, for the error message.
         questions: From 1 to ITEMS_PER_REQUEST_MAX items.
         answer: Answers one question. It must put that question's error into the answer.
 
@@ -52,12 +54,12 @@ async def answer_each_in_order(
     if not 1 <= len(questions) <= ITEMS_PER_REQUEST_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"{len(questions)} {what} in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed",
+            f"{len(questions)} {field_name} in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed",
         )
     answers: list[AnswerT] = []
-    for first in range(0, len(questions), CONCURRENT_PARTITIONS_MAX):
+    for start_index in range(0, len(questions), CONCURRENT_PARTITIONS_MAX):
         answers += await asyncio.gather(
-            *map(answer, questions[first : first + CONCURRENT_PARTITIONS_MAX])
+            *map(answer, questions[start_index : start_index + CONCURRENT_PARTITIONS_MAX])
         )
     return answers
 

@@ -95,30 +95,30 @@ class Proposer:
         """
         size_bytes = draft.size_bytes
         has_producer = draft.format_and_flags & HAS_PRODUCER
-        waiting = self._next_proposal
+        next_proposal = self._next_proposal
         is_pipelined = has_producer and draft.producer_id in self._uncommitted_by_producer
         is_alone = not may_wait or is_pipelined or size_bytes > WAITING_BYTES_MAX
-        if waiting is not None and (
-            is_alone or waiting.size_bytes + size_bytes > WAITING_BYTES_MAX
+        if next_proposal is not None and (
+            is_alone or next_proposal.size_bytes + size_bytes > WAITING_BYTES_MAX
         ):
             self.flush()
-            waiting = None
-        if waiting is None:
+            next_proposal = None
+        if next_proposal is None:
             if is_alone or not self._uncommitted_count:
                 proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
                 return PartitionAppendResult(
                     proposal.committed, self._group.creation.offset_at(proposal.base)
                 )
             loop = asyncio.get_running_loop()
-            waiting = self._next_proposal = _NextProposal(loop.create_future())
+            next_proposal = self._next_proposal = _NextProposal(loop.create_future())
             if self._uncommitted_count < BUSY_BATCHES:
                 loop.call_soon(self._flush_if_due)
-        append = PartitionAppendResult(waiting.ready)
-        waiting.drafts.append(draft)
-        waiting.appends.append(append)
-        waiting.size_bytes += size_bytes
+        append = PartitionAppendResult(next_proposal.ready)
+        next_proposal.drafts.append(draft)
+        next_proposal.appends.append(append)
+        next_proposal.size_bytes += size_bytes
         if has_producer:
-            waiting.producers[draft.producer_id] = None
+            next_proposal.producers[draft.producer_id] = None
         return append
 
     def flush_producer(self, producer_id: int) -> None:
@@ -131,17 +131,19 @@ class Proposer:
 
     def flush(self) -> None:
         """Propose the collected batches to Raft now. If Raft refuses the proposal, they all fail."""
-        waiting = self._next_proposal
+        next_proposal = self._next_proposal
         self._next_proposal = None
-        if waiting is None:
+        if next_proposal is None:
             return
         try:
-            proposal = self._propose(waiting.drafts, tuple(waiting.producers), waiting.ready)
+            proposal = self._propose(
+                next_proposal.drafts, tuple(next_proposal.producers), next_proposal.ready
+            )
         except ReplicationError as refusal:
-            waiting.ready.set_exception(refusal)
+            next_proposal.ready.set_exception(refusal)
             return
         offset: int = self._group.creation.offset_at(proposal.base)
-        for append, draft in zip(waiting.appends, waiting.drafts, strict=True):
+        for append, draft in zip(next_proposal.appends, next_proposal.drafts, strict=True):
             append.base_offset = offset
             offset += draft.last_offset_delta + 1
 
@@ -152,39 +154,39 @@ class Proposer:
     def _propose(
         self,
         drafts: Sequence[BatchDraft],
-        producers: Sequence[int],
-        ready: Future[None] | None = None,
+        producer_ids: Sequence[int],
+        ready_future: Future[None] | None = None,
     ) -> Proposal:
         group = self._group
-        uncommitted = self._uncommitted_by_producer
+        uncommitted_by_producer = self._uncommitted_by_producer
         if group.role is not Role.LEADER:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
         proposal = group.propose(*drafts)
         self._uncommitted_count += len(drafts)
-        for producer_id in producers:
-            uncommitted[producer_id] = uncommitted.get(producer_id, 0) + 1
+        for producer_id in producer_ids:
+            uncommitted_by_producer[producer_id] = uncommitted_by_producer.get(producer_id, 0) + 1
         proposal.committed.add_done_callback(
-            partial(self._on_proposal_ended, len(drafts), producers, ready)
+            partial(self._on_proposal_ended, len(drafts), producer_ids, ready_future)
         )
         return proposal
 
     def _on_proposal_ended(
         self,
-        batches: int,
-        producers: Sequence[int],
-        ready: Future[None] | None,
-        committed: Future[None],
+        batch_count: int,
+        producer_ids: Sequence[int],
+        ready_future: Future[None] | None,
+        commit_future: Future[None],
     ) -> None:
-        self._uncommitted_count -= batches
-        uncommitted = self._uncommitted_by_producer
-        for producer_id in producers:
-            if left := uncommitted.pop(producer_id) - 1:
-                uncommitted[producer_id] = left
-        failure = committed.exception()
-        if ready is not None:
+        self._uncommitted_count -= batch_count
+        uncommitted_by_producer = self._uncommitted_by_producer
+        for producer_id in producer_ids:
+            if remaining_count := uncommitted_by_producer.pop(producer_id) - 1:
+                uncommitted_by_producer[producer_id] = remaining_count
+        failure = commit_future.exception()
+        if ready_future is not None:
             if failure is None:
-                ready.set_result(None)
+                ready_future.set_result(None)
             else:
-                ready.set_exception(failure)
+                ready_future.set_exception(failure)
         if self._next_proposal is not None:
             self._flush_if_due()

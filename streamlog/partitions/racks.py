@@ -94,14 +94,18 @@ class RackRouter:
             )
         if now_s < route.kept_until_s or not partition.group.is_established_leader:
             return None
-        near = self._replicas_in_rack(rack, partition)
-        if not near or self._includes_this_node(near) or offset > partition.readable_end:
+        rack_replicas = self._replicas_in_rack(rack, partition)
+        if (
+            not rack_replicas
+            or self._includes_this_node(rack_replicas)
+            or offset > partition.readable_end
+        ):
             return None
         progress = partition.group.replica_progress()
-        live = self._host.live_nodes()
-        for replica, node in near:
+        live_node_ids = self._host.live_nodes()
+        for replica, node in rack_replicas:
             if (
-                node.node_id in live
+                node.node_id in live_node_ids
                 and (listener == CLIENTS_LISTENER or listener in dict(node.listeners))
                 and partition.creation.offset_at(progress.get(replica.replica_id, Position(0)))
                 >= (route.in_sync_end or partition.readable_end)
@@ -153,12 +157,16 @@ class RackRouter:
     def _replicas_in_rack(self, rack: str, partition: LocalPartition) -> list[tuple[Replica, Node]]:
         """Return the partition's replicas in a rack, except those being removed or on inactive nodes."""
         state = self._view.state
-        placed = self._view.partition(partition.topic_id, partition.number)
-        if state is None or placed is None or state.cluster_version < VERSION_WITH_KAFKA:
+        partition_metadata = self._view.partition(partition.topic_id, partition.number)
+        if (
+            state is None
+            or partition_metadata is None
+            or state.cluster_version < VERSION_WITH_KAFKA
+        ):
             return []
         return [
             (replica, node)
-            for replica in placed.replicas
+            for replica in partition_metadata.replicas
             if (node := state.nodes.get(replica.node_id))
             and node.rack == rack
             and node.condition is NodeCondition.ACTIVE

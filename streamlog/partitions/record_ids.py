@@ -108,9 +108,9 @@ class RecordIdIndexes:
         term = partition.group.term
         if index is None or index.term != term or index.since_ms > since_ms:
             message = f"the leader of partition {partition.number} is reading its record ids"
-            reading = StreamlogError(Reason.OVERLOADED, message, retry_after_ms=20)
+            loading_error = StreamlogError(Reason.OVERLOADED, message, retry_after_ms=20)
             index = self._indexes[partition] = RecordIdIndex(
-                term, since_ms - EXPIRY_INTERVAL_MS, reading
+                term, since_ms - EXPIRY_INTERVAL_MS, loading_error
             )
             self._tasks.start(self._maintain_index(partition, index), "record ids")
         if index.refusal is not None:
@@ -178,20 +178,24 @@ class RecordIdIndexes:
         async with self._log_read_limit:
             # Records stay out of the object store for as long as their ids count.
             start = max(partition.start, records.last_cleaning_order.tier_end)
-            first = await records.find_first_record(start, end, index.since_ms)
-        at = first[0] if first else end_offset
-        while at < end_offset:
+            first_record = await records.find_first_record(start, end, index.since_ms)
+        offset = first_record[0] if first_record else end_offset
+        while offset < end_offset:
             async with self._log_read_limit:
-                frames = await records.read_local(max(at, partition.start), end, READ_BYTES)
-                batches, at = await self._worker.run(
+                frames = await records.read_local(max(offset, partition.start), end, READ_BYTES)
+                batches, offset = await self._worker.run(
                     partial(_read_stored_ids, frames, end_offset, holder)
                 )
-            batches = [each for each in batches if each.append_time_ms > index.since_ms]
-            count = sum(len(each.ids) for each in batches)
+            batches = [
+                stored_batch
+                for stored_batch in batches
+                if stored_batch.append_time_ms > index.since_ms
+            ]
+            id_count = sum(len(stored_batch.ids) for stored_batch in batches)
             while self._is_index_current(partition, index) and not self._has_room_to_load(
-                index, count, holder
+                index, id_count, holder
             ):
-                index.refusal = self._no_room_error(index, count)
+                index.refusal = self._no_room_error(index, id_count)
                 await self._wait_and_expire_ids(partition, index)
             if not self._is_index_current(partition, index):
                 return
@@ -227,8 +231,8 @@ class RecordIdIndexes:
 def valid_record_ids(record_set: RecordSet) -> tuple[bytes, ...]:
     """Return the records' ids, or nothing if any is invalid or there are too many."""
     records = record_set.records
-    ids = tuple(each.record_id for each in records) if len(records) <= IDS_PER_BATCH_MAX else ()
-    return ids if all(1 <= len(each) <= ID_BYTES_MAX for each in ids) else ()
+    ids = tuple(record.record_id for record in records) if len(records) <= IDS_PER_BATCH_MAX else ()
+    return ids if all(1 <= len(record_id) <= ID_BYTES_MAX for record_id in ids) else ()
 
 
 def _read_stored_ids(

@@ -137,15 +137,15 @@ class RetentionEnforcer:
         self.postponed = self._postponed_this_round
         self._postponed_this_round = {}
 
-    async def _apply_to_replica(self, group: ReplicatedGroup, holds: _GetHolds) -> None:
+    async def _apply_to_replica(self, group: ReplicatedGroup, get_held_offsets: _GetHolds) -> None:
         topic = self._view.topic_by_id(group.creation.topic_id)
         log = cast("GroupLog", group.log)
         if topic is None or log.needs_install:
             return  # The topic was deleted just now, or a copy will replace the log.
         config = topic.config
-        certain_ms = self._clock.deletion_time_ms()
-        now_ms = self._clock.wall_ms() if certain_ms is None else certain_ms
-        age_ms = UNLIMITED if certain_ms is None else config.effective_retention_ms
+        deletion_time_ms = self._clock.deletion_time_ms()
+        now_ms = self._clock.wall_ms() if deletion_time_ms is None else deletion_time_ms
+        age_ms = UNLIMITED if deletion_time_ms is None else config.effective_retention_ms
         if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
             age_ms = max(age_ms, config.deduplication_window_ms)
         policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
@@ -157,9 +157,9 @@ class RetentionEnforcer:
         if start > max(group.start, log.start.end) or (
             group.creation.offset_at(start) > start_offset(group)
         ):
-            await self._delete_records_below(start, group, topic, holds)
-        if certain_ms is not None and (config.is_compacted or config.merge_batches):
-            await self._issue_cleaning_order_if_due(group, topic, holds, now_ms)
+            await self._delete_records_below(start, group, topic, get_held_offsets)
+        if deletion_time_ms is not None and (config.is_compacted or config.merge_batches):
+            await self._issue_cleaning_order_if_due(group, topic, get_held_offsets, now_ms)
         elif config.is_compacted or config.merge_batches:
             self._postpone_cleaning(group, CleaningObstacle.CLOCK)
         table = log.records.transactions
@@ -170,72 +170,78 @@ class RetentionEnforcer:
             )
 
     def _postpone_cleaning(self, group: ReplicatedGroup, cause: CleaningObstacle) -> None:
-        before = self.postponed.get(group_id := group.creation.group_id)
-        since_ms = before.since_ms if before else self._clock.monotonic_ms()
+        earlier_postponement = self.postponed.get(group_id := group.creation.group_id)
+        since_ms = (
+            earlier_postponement.since_ms if earlier_postponement else self._clock.monotonic_ms()
+        )
         self._postponed_this_round[group_id] = CleaningPostponement(cause, since_ms)
 
     async def _delete_records_below(
-        self, start: Position, group: ReplicatedGroup, topic: Topic, holds: _GetHolds
+        self, start: Position, group: ReplicatedGroup, topic: Topic, get_held_offsets: _GetHolds
     ) -> None:
-        if (kept := await holds(topic)) is None:
+        if (held_offsets := await get_held_offsets(topic)) is None:
             return
         creation = group.creation
-        if (first_held_offset := kept.get((topic.topic_id, creation.partition))) is not None:
+        if (
+            first_held_offset := held_offsets.get((topic.topic_id, creation.partition))
+        ) is not None:
             start = min(start, creation.last_position(Offset(first_held_offset)))
         partition = self._partitions.find_leader_in_topic(topic, creation.partition)
-        before = partition.start
+        previous_start = partition.start
         await partition.orders.move_start(start)
-        if partition.start <= before:
+        if partition.start <= previous_start:
             return
-        self.removed_offsets += partition.start - before
+        self.removed_offsets += partition.start - previous_start
         _LOG.info(
             "log_start_moved",
             extra={
                 "topic": topic.name,
                 "partition": creation.partition,
-                "from": before,
+                "from": previous_start,
                 "to": partition.start,
             },
         )
 
     async def _issue_cleaning_order_if_due(
-        self, group: ReplicatedGroup, topic: Topic, holds: _GetHolds, now_ms: int
+        self, group: ReplicatedGroup, topic: Topic, get_held_offsets: _GetHolds, now_ms: int
     ) -> None:
         """Order the partition's next cleaning if one is due, and the leader has finished the last."""
         creation = group.creation
         config = topic.config
         term = group.term
         records = cast("GroupLog", group.log).records
-        if is_cleaning_due(records, last := records.last_cleaning_order):
+        if is_cleaning_due(records, last_order := records.last_cleaning_order):
             return
-        if config.is_compacted and last.tier_end > last.start:
+        if config.is_compacted and last_order.tier_end > last_order.start:
             self._postpone_cleaning(group, CleaningObstacle.TIER)
             return
 
         def plan(
-            extents: list[SegmentExtent], first_held_offset: int | None, base: CleaningOrder
+            extents: list[SegmentExtent], first_held_offset: int | None, base_order: CleaningOrder
         ) -> CleaningOrder | None:
-            if group.term != term or records.last_cleaning_order is not last:
+            if group.term != term or records.last_cleaning_order is not last_order:
                 return None
-            end = cleanable_end(base, extents, creation, config, now_ms, first_held_offset)
+            end = cleanable_end(base_order, extents, creation, config, now_ms, first_held_offset)
             tombstone = records.history.first_tombstone
             data_end = records.segments.state.data_end
-            return next_cleaning_order(base, end, tombstone, data_end, creation, config, now_ms)
+            return next_cleaning_order(
+                base_order, end, tombstone, data_end, creation, config, now_ms
+            )
 
-        if plan(await records.extents_for_retention(_KEEP_ALL, now_ms), None, last) is None:
+        if plan(await records.extents_for_retention(_KEEP_ALL, now_ms), None, last_order) is None:
             return
-        if (kept := await holds(topic)) is None:
+        if (held_offsets := await get_held_offsets(topic)) is None:
             is_current = self._cluster.has_current_metadata
             self._postpone_cleaning(
                 group, CleaningObstacle.COORDINATOR if is_current else CleaningObstacle.METADATA
             )
             return
         first_held_offset = (
-            kept.get((topic.topic_id, creation.partition)) if config.is_compacted else None
+            held_offsets.get((topic.topic_id, creation.partition)) if config.is_compacted else None
         )
         # Look again, because an order frees the most if it follows the last entry that it covers.
         extents = await records.extents_for_retention(_KEEP_ALL, now_ms)
-        due_end = partial(cleanable_end, last, extents, creation, config, now_ms)
+        due_end = partial(cleanable_end, last_order, extents, creation, config, now_ms)
         if first_held_offset is not None and due_end() and not due_end(first_held_offset):
             self._postpone_cleaning(group, CleaningObstacle.QUEUE)
         orders = self._partitions.find_leader_in_topic(topic, creation.partition).orders

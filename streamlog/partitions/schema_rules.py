@@ -37,9 +37,9 @@ class SchemaRules(Protocol):
         """Raise StreamlogError unless all records of the batch match their topic's schemas."""
 
     async def find_invalid_records(
-        self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
+        self, topic: Topic, records: Sequence[KeyAndValue], record_label: str = "the record"
     ) -> dict[int, StreamlogError]:
         """Return an error for each record that fails schema validation, keyed by the record's index.
 
-        `which` supplies the words that identify a record in its error message.
+        `record_label` supplies the words that identify a record in its error message.
         """

@@ -36,11 +36,13 @@ class AppendClock:
         if term != self._term:
             # The producers' last batches are known even if their records have been deleted.
             times_ms = [
-                each.batches[-1].max_timestamp_ms for each in log.state.producers().values()
+                producer.batches[-1].max_timestamp_ms for producer in log.state.producers().values()
             ]
-            times_ms += [each.max_timestamp_ms or 0 for each in log.segments[-2:]]
+            times_ms += [segment.max_timestamp_ms or 0 for segment in log.segments[-2:]]
             self._last_ms = max(
-                t for t in (0, self._last_ms, *times_ms) if t <= now_ms + AHEAD_MS_MAX
+                time_ms
+                for time_ms in (0, self._last_ms, *times_ms)
+                if time_ms <= now_ms + AHEAD_MS_MAX
             )
             self._term = term if log.state.exact else -1
         if not now_ms < self._last_ms <= now_ms + AHEAD_MS_MAX:

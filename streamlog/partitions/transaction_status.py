@@ -33,12 +33,16 @@ def transaction_status(group: ReplicatedGroup, wall_ms: int) -> TransactionStatu
     log = cast("GroupLog", group.log)
     if log.needs_install or (table := log.records.transactions) is None:
         return None
-    oldest = table.oldest
+    oldest_transaction = table.oldest
     return TransactionStatus(
         open_count=len(table.open),
-        oldest_id=oldest.transactional_id if oldest else "",
-        oldest_offset=group.creation.offset_at(oldest.position) if oldest else 0,
-        oldest_open_ms=max(1, wall_ms - oldest.began_at_ms) if oldest else 0,
+        oldest_id=oldest_transaction.transactional_id if oldest_transaction else "",
+        oldest_offset=group.creation.offset_at(oldest_transaction.position)
+        if oldest_transaction
+        else 0,
+        oldest_open_ms=max(1, wall_ms - oldest_transaction.began_at_ms)
+        if oldest_transaction
+        else 0,
         aborted_count=table.aborted_count,
         aborted_limit=transactions.ABORTED_MAX,
     )

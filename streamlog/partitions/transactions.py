@@ -148,8 +148,8 @@ class PartitionTransactions:
 
         If so, it may append transactional batches without calling `begin`.
         """
-        found = self.table().open.get(producer_id)
-        return found is not None and (found.transactional_id, found.epoch) == (
+        transaction = self.table().open.get(producer_id)
+        return transaction is not None and (transaction.transactional_id, transaction.epoch) == (
             transactional_id,
             epoch,
         )
@@ -161,34 +161,36 @@ class PartitionTransactions:
         can use any producer id, so a plain batch could otherwise take a transaction's sequence number.
         The transaction's own batch would then count as a duplicate, and never be stored.
         """
-        found = self.table().open.get(draft.producer_id)
-        number = self._partition.number
+        transaction = self.table().open.get(draft.producer_id)
+        partition_number = self._partition.number
         if not draft.format_and_flags & TRANSACTIONAL:
-            if found is None:
+            if transaction is None:
                 return
-            why = f"has an open transaction in partition {number}, so its batches must belong to it"
-        elif found is None or found.epoch != draft.producer_epoch:
-            why = f"has no open transaction in partition {number}: abort it, and begin again"
-        elif self._duplicates_earlier_batch(draft, found):
-            why = f"has used this sequence number in partition {number} outside its transaction"
+            problem = f"has an open transaction in partition {partition_number}, so its batches must belong to it"
+        elif transaction is None or transaction.epoch != draft.producer_epoch:
+            problem = f"has no open transaction in partition {partition_number}: abort it, and begin again"
+        elif self._duplicates_earlier_batch(draft, transaction):
+            problem = f"has used this sequence number in partition {partition_number} outside its transaction"
         else:
             return
         raise StreamlogError(
             Reason.INVALID_TRANSACTION_STATE,
-            f"producer {draft.producer_id} with epoch {draft.producer_epoch} {why}",
+            f"producer {draft.producer_id} with epoch {draft.producer_epoch} {problem}",
         )
 
-    def _duplicates_earlier_batch(self, draft: BatchDraft, found: OpenTransaction) -> bool:
+    def _duplicates_earlier_batch(self, draft: BatchDraft, transaction: OpenTransaction) -> bool:
         """Return whether the batch would count as a retry of one that is not in the transaction."""
         partition = self._partition
         try:
-            seen = partition.log.check_sequence(
+            sequence_check = partition.log.check_sequence(
                 draft.producer_id, draft.producer_epoch, draft.base_sequence, draft.span
             )
         except StreamlogError as error:
             return error.reason is Reason.DUPLICATE_SEQUENCE
-        first = partition.group.creation.offset_at(found.position)
-        return isinstance(seen, DuplicateBatch) and seen.base_offset < first
+        first_offset = partition.group.creation.offset_at(transaction.position)
+        return (
+            isinstance(sequence_check, DuplicateBatch) and sequence_check.base_offset < first_offset
+        )
 
     async def begin(
         self,
@@ -229,37 +231,39 @@ class PartitionTransactions:
         """
         partition = self._partition
         self.coordinator_queries.invalidate_queries(producer_id)
-        found = self.table().open.get(producer_id)
-        if found is not None and found.serial == serial:
-            self._write_marker(found, commit=commit)
+        transaction = self.table().open.get(producer_id)
+        if transaction is not None and transaction.serial == serial:
+            self._write_marker(transaction, commit=commit)
             self.coordinator_queries.record_marker(producer_id, serial)
         else:
             await partition.last_offset()  # A deposed leader would not know what is open.
             await self._abort_earlier_transaction(producer_id, serial)
-        if (committed := partition.when_position_committed(partition.log.end.end)) is not None:
-            await committed
+        if (commit_future := partition.when_position_committed(partition.log.end.end)) is not None:
+            await commit_future
 
-    async def end_abandoned(self, abandoned: OpenTransaction, *, commit: bool) -> None:
+    async def end_abandoned(self, transaction: OpenTransaction, *, commit: bool) -> None:
         """End a transaction that is still open here, but for which no more markers will arrive."""
         await self._partition.last_offset()  # A deposed leader has merely missed the marker.
-        if self.table().open.get(abandoned.producer_id) == abandoned:
-            await self.end(abandoned.producer_id, abandoned.serial, commit=commit)
+        if self.table().open.get(transaction.producer_id) == transaction:
+            await self.end(transaction.producer_id, transaction.serial, commit=commit)
 
     async def _abort_earlier_transaction(self, producer_id: int, serial: int) -> None:
         """Abort the producer's open transaction if it is older than the one with the number `serial`.
 
         Such a transaction stays open if a forced recovery has lost its marker.
         """
-        found = self.table().open.get(producer_id)
-        if found is not None and found.serial < serial:
+        transaction = self.table().open.get(producer_id)
+        if transaction is not None and transaction.serial < serial:
             await self._partition.last_offset()  # A deposed leader has merely missed the marker.
-            if self.table().open.get(producer_id) == found:
-                self._write_marker(found, commit=False)
+            if self.table().open.get(producer_id) == transaction:
+                self._write_marker(transaction, commit=False)
 
-    def _write_marker(self, ended: OpenTransaction, *, commit: bool) -> None:
+    def _write_marker(self, transaction: OpenTransaction, *, commit: bool) -> None:
         self._propose(
             TransactionMarker(
-                committed=commit, producer_id=ended.producer_id, producer_epoch=ended.epoch
+                committed=commit,
+                producer_id=transaction.producer_id,
+                producer_epoch=transaction.epoch,
             )
         )
 
@@ -274,21 +278,23 @@ class PartitionTransactions:
 
     def _check_transaction_limits(self) -> None:
         table = self.table()
-        number = self._partition.number
+        partition_number = self._partition.number
         if len(table.open) >= OPEN_TRANSACTIONS_MAX:
-            why = f"partition {number} has {OPEN_TRANSACTIONS_MAX} open transactions, which is the limit"
+            error_message = f"partition {partition_number} has {OPEN_TRANSACTIONS_MAX} open transactions, which is the limit"
         elif table.aborted_count >= ABORTED_MAX:
-            why = f"partition {number} must first remove {ABORTED_MAX} aborted transactions"
+            error_message = (
+                f"partition {partition_number} must first remove {ABORTED_MAX} aborted transactions"
+            )
         else:
             return
-        raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=500)
+        raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=500)
 
 
-def _ignore_result(committed: asyncio.Future[None]) -> None:
+def _ignore_result(commit_future: asyncio.Future[None]) -> None:
     """Retrieve and discard a proposal's exception, so that asyncio does not log it.
 
     Callers that depend on the proposal wait for a later log position, and get the failure from that
     wait.
     """
-    if not committed.cancelled():
-        committed.exception()
+    if not commit_future.cancelled():
+        commit_future.exception()

@@ -38,38 +38,43 @@ LINGER_S: Final = 300.0
 
 async def serve_watermarks(partitions: LocalPartitions, stream: ServerStream) -> None:
     """Answer another node's polls for the start offsets and high watermarks of partitions led here."""
-    watched: dict[LocalPartition, None] = {}
-    changed: dict[LocalPartition, None] = {}
+    watched_partitions: dict[LocalPartition, None] = {}
+    changed_partitions: dict[LocalPartition, None] = {}
 
     def note(partition: LocalPartition) -> None:
-        changed[partition] = None
+        changed_partitions[partition] = None
 
     try:
         while (data := await stream.receive()) is not None:
-            answer = pb.WatermarksResponse()
-            for wanted in decode_request(pb.WatermarksRequest, data).partitions:
+            response = pb.WatermarksResponse()
+            for requested_partition in decode_request(pb.WatermarksRequest, data).partitions:
                 try:
-                    partition = partitions.find(wanted.topic_id, wanted.partition)
+                    partition = partitions.find(
+                        requested_partition.topic_id, requested_partition.partition
+                    )
                 except StreamlogError:
-                    answer.watermarks.add(topic_id=wanted.topic_id, partition=wanted.partition)
+                    response.watermarks.add(
+                        topic_id=requested_partition.topic_id,
+                        partition=requested_partition.partition,
+                    )
                 else:
-                    watched[partition] = changed[partition] = None
+                    watched_partitions[partition] = changed_partitions[partition] = None
                     partition.watch(note)
-            for partition in changed:
-                mark = answer.watermarks.add(
+            for partition in changed_partitions:
+                watermark = response.watermarks.add(
                     topic_id=partition.topic_id, partition=partition.number
                 )
                 if partition.is_leader and partition.group.is_established_leader:
-                    mark.term, mark.start = partition.group.term, partition.start
-                    mark.end, mark.data_end = partition.readable_end, partition.data_end
-                    mark.required_below = partition.compaction_required_below
+                    watermark.term, watermark.start = partition.group.term, partition.start
+                    watermark.end, watermark.data_end = partition.readable_end, partition.data_end
+                    watermark.required_below = partition.compaction_required_below
                 else:
-                    del watched[partition]
+                    del watched_partitions[partition]
                     partition.unwatch(note)
-            changed.clear()
-            await stream.send(answer.SerializeToString())
+            changed_partitions.clear()
+            await stream.send(response.SerializeToString())
     finally:
-        for partition in watched:
+        for partition in watched_partitions:
             partition.unwatch(note)
 
 
@@ -173,12 +178,12 @@ class WatermarkStream:
         if self._loop.time() < self._last_used_s + LINGER_S:
             return True
         self._last_used_s = self._loop.time()
-        return any(each.partition.is_watched for each in self._followers.values())
+        return any(follower.partition.is_watched for follower in self._followers.values())
 
     async def _poll_leader(self, stream: ClientStream) -> bool:
         request = self._request
         self._request = pb.WatermarksRequest()
-        answered = self._next_response
+        response_future = self._next_response
         self._next_response = self._loop.create_future()
         self._poll_requested.clear()
         try:
@@ -189,22 +194,24 @@ class WatermarkStream:
                 self._apply_response(pb.WatermarksResponse.FromString(data))
             return data is not None
         finally:
-            answered.set_result(None)
+            response_future.set_result(None)
 
-    def _apply_response(self, answer: pb.WatermarksResponse) -> None:
-        for mark in answer.watermarks:
-            if (follower := self._followers.get(key := (mark.topic_id, mark.partition))) is None:
+    def _apply_response(self, response: pb.WatermarksResponse) -> None:
+        for watermark in response.watermarks:
+            if (
+                follower := self._followers.get(key := (watermark.topic_id, watermark.partition))
+            ) is None:
                 continue
-            if mark.term == follower.term:
-                follower.start, follower.end = mark.start, mark.end
-                follower.data_end = mark.data_end
-                follower.required_below = mark.required_below
+            if watermark.term == follower.term:
+                follower.start, follower.end = watermark.start, watermark.end
+                follower.data_end = watermark.data_end
+                follower.required_below = watermark.required_below
                 self._followers_behind[follower] = None
             else:
                 self._followers.pop(key).close()
-        behind = self._followers_behind
+        followers_behind = self._followers_behind
         self._followers_behind = {}
-        for follower in behind:
+        for follower in followers_behind:
             if follower.is_lagging():
                 follower.partition.notify_watchers()
             elif follower.partition.readable_end < follower.end:

@@ -29,17 +29,17 @@ async def serve_byte_stream(
     if isinstance(stream, ByteStream):
         await handler(stream)
         return
-    pieces = _MessageByteStream(stream)
-    sending = asyncio.ensure_future(pieces.send_all())
-    receiving = asyncio.ensure_future(pieces.receive_all())
+    byte_stream = _MessageByteStream(stream)
+    send_task = asyncio.ensure_future(byte_stream.send_all())
+    receive_task = asyncio.ensure_future(byte_stream.receive_all())
     try:
-        await handler(pieces)
-        pieces.finish()
-        await asyncio.wait([sending], timeout=LINGER_S)
+        await handler(byte_stream)
+        byte_stream.finish()
+        await asyncio.wait([send_task], timeout=LINGER_S)
     finally:
-        receiving.cancel()
-        await cancel_and_wait(sending)
-        await cancel_and_wait(receiving)
+        receive_task.cancel()
+        await cancel_and_wait(send_task)
+        await cancel_and_wait(receive_task)
 
 
 class _MessageByteStream:
@@ -79,9 +79,9 @@ class _MessageByteStream:
         This runs as its own task, because cancelling a `receive` would abandon the whole stream.
         """
         with suppress(CallFailed):
-            while (piece := await self._stream.receive()) is not None:
-                self.buffer += piece
-                self.received_bytes += len(piece)
+            while (chunk := await self._stream.receive()) is not None:
+                self.buffer += chunk
+                self.received_bytes += len(chunk)
                 self._data_arrived_wakeup.notify()
                 while len(self.buffer) >= self._wanted_bytes + PIECE_BYTES_MAX:
                     self.is_paused = True
@@ -102,10 +102,10 @@ class _MessageByteStream:
     async def send_all(self) -> None:
         with suppress(CallFailed):
             while self._send_buffer or not self._is_finished:
-                if not (piece := bytes(self._send_buffer[:PIECE_BYTES_MAX])):
+                if not (chunk := bytes(self._send_buffer[:PIECE_BYTES_MAX])):
                     await self._sender_wakeup.wait()
                     continue
-                await self._stream.send(piece)
-                del self._send_buffer[: len(piece)]
+                await self._stream.send(chunk)
+                del self._send_buffer[: len(chunk)]
                 if not self._send_buffer and self.on_writable is not None:
                     self.on_writable()

@@ -104,11 +104,11 @@ class ConnectionTracker:
             except StreamlogError as error:
                 connection.close(error)
 
-    def close_all(self, why: StreamlogError) -> None:
+    def close_all(self, error: StreamlogError) -> None:
         """Begin to close all connections, because the node is stopping."""
         self._is_stopping = True
         for connection in self._login_wait_since_ms:
-            connection.close(why)
+            connection.close(error)
 
     def may_log(self, call: IncomingCall, reason: str) -> bool:
         """Return whether to log a client's error. A rate limit keeps retries from flooding the log."""
@@ -135,10 +135,10 @@ class ConnectionTracker:
             for connection in list(self._unauthenticated_connections):
                 self._update_login_stage(connection)
         if len(self._unauthenticated_connections) >= CONNECTIONS_BEFORE_LOGIN_MAX:
-            oldest = oldest_client_of_busiest_address(self._unauthenticated_connections)
-            del self._unauthenticated_connections[oldest]
-            why = f"{CONNECTIONS_BEFORE_LOGIN_MAX} connections have not logged in"
-            oldest.close(StreamlogError(Reason.OVERLOADED, why))
+            oldest_connection = oldest_client_of_busiest_address(self._unauthenticated_connections)
+            del self._unauthenticated_connections[oldest_connection]
+            error_message = f"{CONNECTIONS_BEFORE_LOGIN_MAX} connections have not logged in"
+            oldest_connection.close(StreamlogError(Reason.OVERLOADED, error_message))
 
     async def _check_all_timeouts(self) -> None:
         connections = list(self._login_wait_since_ms)
@@ -157,7 +157,10 @@ class ConnectionTracker:
 
     def _check_login_timeout(self, connection: TrackedConnection, now_ms: float) -> None:
         self._update_login_stage(connection)
-        login_ms = self._settings.current.handshake_timeout_ms
-        if connection.must_log_in and now_ms - self._login_wait_since_ms[connection] > login_ms:
-            why = f"no login within {login_ms} ms (handshake.timeout.ms)"
-            connection.close(StreamlogError(Reason.AUTHENTICATION_REQUIRED, why))
+        login_timeout_ms = self._settings.current.handshake_timeout_ms
+        if (
+            connection.must_log_in
+            and now_ms - self._login_wait_since_ms[connection] > login_timeout_ms
+        ):
+            error_message = f"no login within {login_timeout_ms} ms (handshake.timeout.ms)"
+            connection.close(StreamlogError(Reason.AUTHENTICATION_REQUIRED, error_message))

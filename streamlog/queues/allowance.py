@@ -58,23 +58,27 @@ class QueueAllowance:
     def update_suspension(self) -> None:
         """Decide whether to suspend the queue, after its definition or the metadata has changed."""
         queue = self._dispatcher
-        readers = self._limits.readers
+        reader_limit = self._limits.readers
         self.release()
         self._user = queue.owner.user
         topics = list(filter(None, map(self._view.topic, queue.topics)))
-        wanted = queue.config.priority_levels * sum(len(each.partitions) for each in topics)
-        held = missing_topic_permission(self._view, queue, Operation.READ)
-        if not held and not readers.may_take(self._user, wanted):
-            held = (
-                f"it needs {wanted:,} readers, one for each partition and priority level, and its"
-                f" node has room for {readers.available_to(self._user):,}{readers.describe_user_share(self._user)}"
+        needed_reader_count = queue.config.priority_levels * sum(
+            len(topic.partitions) for topic in topics
+        )
+        suspension_reason = missing_topic_permission(self._view, queue, Operation.READ)
+        if not suspension_reason and not reader_limit.may_take(self._user, needed_reader_count):
+            suspension_reason = (
+                f"it needs {needed_reader_count:,} readers, one for each partition and priority level, and its"
+                f" node has room for {reader_limit.available_to(self._user):,}{reader_limit.describe_user_share(self._user)}"
             )
-        if not held:
-            readers.take(self._user, wanted)
-            self._charged_reader_count = wanted
+        if not suspension_reason:
+            reader_limit.take(self._user, needed_reader_count)
+            self._charged_reader_count = needed_reader_count
         elif not queue.held_reason:
-            _LOG.warning("queue_held", extra={"queue": queue.head.name, "reason": held})
-        queue.held_reason = held
+            _LOG.warning(
+                "queue_held", extra={"queue": queue.head.name, "reason": suspension_reason}
+            )
+        queue.held_reason = suspension_reason
         self.charge_open_messages()
 
     def charge_open_messages(self) -> None:

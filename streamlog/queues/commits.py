@@ -85,13 +85,15 @@ class QueueCommitter:
             revision = self.next_revision
             self.request_commit(at_once=True)
         if self.committed_revision < revision and not self.has_ended:
-            ended = asyncio.Event()
-            self.call_when_committed(revision, ended.set)
-            await ended.wait()
+            commit_event = asyncio.Event()
+            self.call_when_committed(revision, commit_event.set)
+            await commit_event.wait()
         if self.committed_revision < revision:
             self._check_not_deleted()
-            why = f"the coordinator of queue {self._dispatcher.head.name} could not commit"
-            raise StreamlogError(Reason.LEADERSHIP_LOST, why)
+            error_message = (
+                f"the coordinator of queue {self._dispatcher.head.name} could not commit"
+            )
+            raise StreamlogError(Reason.LEADERSHIP_LOST, error_message)
 
     def check_running(self) -> None:
         """Raise UNKNOWN_QUEUE if the queue was deleted, or a retriable error if it has ended."""
@@ -105,8 +107,8 @@ class QueueCommitter:
     def _check_not_deleted(self) -> None:
         if self._is_deleted:
             name = self._dispatcher.head.name
-            why = f"queue {name!r} was deleted"
-            raise StreamlogError(Reason.UNKNOWN_QUEUE, why, {"queue": name})
+            error_message = f"queue {name!r} was deleted"
+            raise StreamlogError(Reason.UNKNOWN_QUEUE, error_message, {"queue": name})
 
     # Methods for the queue's rounds.
 
@@ -149,9 +151,9 @@ class QueueCommitter:
     def end(self) -> None:
         """Mark the queue as ended, and wake everything that waits for a commit."""
         self.has_ended = True
-        for waiting in self._callbacks_by_revision.values():
-            for function in waiting:
-                function()
+        for callbacks in self._callbacks_by_revision.values():
+            for callback in callbacks:
+                callback()
 
     def _next_commit_ms(self) -> float:
         cursors_ms = (

@@ -103,7 +103,7 @@ class ConsumeStreamServer(QueueReceiver):
         """The revision and the message count of each delivery that was sent before its commit."""
         self._is_closing = self._is_abandoned = False
 
-    async def serve(self, first: pb.ConsumeRequest) -> None:
+    async def serve(self, first_request: pb.ConsumeRequest) -> None:
         """Run the stream, whose first request has been read. Raises StreamlogError or CallFailed."""
         self._check_permissions()
         self._permit.watch(self._check_permissions)
@@ -111,10 +111,12 @@ class ConsumeStreamServer(QueueReceiver):
             self, self._stream.call.principal.user, self._writer_wakeup.notify
         ):
             try:
-                results = await self._workers.start_stream(self, first.start)
+                results = await self._workers.start_stream(self, first_request.start)
                 confirmation = pb.ConsumeResponse(consumer_id=self.consumer_id, results=results)
                 await self._stream.send(confirmation.SerializeToString())
-                await run_duplex(self._read_requests(first), self._write_responses(), drain=True)
+                await run_duplex(
+                    self._read_requests(first_request), self._write_responses(), drain=True
+                )
             finally:
                 self._stop_waiting()
                 if self._results_timer is not None:
@@ -123,7 +125,10 @@ class ConsumeStreamServer(QueueReceiver):
                     self._workers.deliveries.release(delivery.leases)
 
     def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
-        revision, (number, credited_ms) = self._commits.next_revision, self._last_credit_request
+        revision, (request_number, credited_ms) = (
+            self._commits.next_revision,
+            self._last_credit_request,
+        )
         is_early = leases[0].delivery.lease == EARLY_LEASE
         waited_ms = int(now_ms - credited_ms)
         ends_credit = self._credit_timer is not None
@@ -133,7 +138,7 @@ class ConsumeStreamServer(QueueReceiver):
                 leases,
                 lease_ms,
                 revision,
-                number,
+                request_number,
                 waited_ms,
                 ends_credit,
                 self._credit_epoch,
@@ -143,7 +148,7 @@ class ConsumeStreamServer(QueueReceiver):
         if ends_credit:
             self._stop_waiting()
         else:
-            self.credit -= sum([each.message.length for each in leases])
+            self.credit -= sum([lease.message.length for lease in leases])
             self._join_waiting_receivers()
 
     def abandon(self) -> None:
@@ -174,8 +179,8 @@ class ConsumeStreamServer(QueueReceiver):
     async def _apply_request(self, request: pb.ConsumeRequest) -> None:
         """Apply the settlements and the credit in a worker's request. An invalid one changes nothing."""
         self._request_count += 1
-        kept = 0 if request.withdraw_credit else self.credit
-        check_range("the stream's credit", kept + request.credit, 0, limits.CREDIT_MAX)
+        remaining_credit = 0 if request.withdraw_credit else self.credit
+        check_range("the stream's credit", remaining_credit + request.credit, 0, limits.CREDIT_MAX)
         check_range("wait_ms", request.wait_ms, 0, limits.RECEIVE_WAIT_MS_MAX)
         check_range("results_wait_ms", request.results_wait_ms, 0, limits.RESULTS_WAIT_MS_MAX)
         self._check_permissions()
@@ -194,12 +199,12 @@ class ConsumeStreamServer(QueueReceiver):
 
     def _send_results_within(self, wait_ms: int) -> None:
         """Make sure that the worker gets the results of all settlements so far within `wait_ms`."""
-        newest = self._pending_results[-1]
-        newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
+        newest_results = self._pending_results[-1]
+        newest_results.due_s = min(newest_results.due_s, self._loop.time() + wait_ms / 1_000)
         if not wait_ms or self._unsent_result_count >= UNSENT_RESULTS_MAX:
             self._flush_results()
-        elif self._results_timer is None or newest.due_s < self._results_due_s:
-            self._set_results_timer(newest.due_s)
+        elif self._results_timer is None or newest_results.due_s < self._results_due_s:
+            self._set_results_timer(newest_results.due_s)
 
     def _set_results_timer(self, due_s: float) -> None:
         if self._results_timer is not None:
@@ -211,7 +216,7 @@ class ConsumeStreamServer(QueueReceiver):
         self._results_timer = None
         if not self._pending_results:
             return
-        if (due_s := min(each.due_s for each in self._pending_results)) > self._results_due_s:
+        if (due_s := min(results.due_s for results in self._pending_results)) > self._results_due_s:
             self._set_results_timer(due_s)
         else:
             self._flush_results()
@@ -264,9 +269,9 @@ class ConsumeStreamServer(QueueReceiver):
         self._writer_wakeup.notify()
 
     def _stop_waiting(self) -> None:
-        for waiting in (self._credit_timer, self._quota_wait_task):
-            if waiting is not None:
-                waiting.cancel()
+        for timer_or_task in (self._credit_timer, self._quota_wait_task):
+            if timer_or_task is not None:
+                timer_or_task.cancel()
         self.credit = 0
         self._credit_timer = None
         self._quota_wait_task = None
@@ -321,20 +326,22 @@ class ConsumeStreamServer(QueueReceiver):
 
     async def _add_delivery(self, delivery: _PendingDelivery, response: pb.ConsumeResponse) -> None:
         try:
-            delivered = await self._workers.deliveries.load_messages(delivery.leases)
+            delivered_runs = await self._workers.deliveries.load_messages(delivery.leases)
             self._check_permissions()
         except BaseException as error:
             delay_ms = UNREADABLE_DELAY_MS if isinstance(error, Exception) else 0
             self._workers.deliveries.release(delivery.leases, delay_ms)
             raise
-        for each in delivered:
-            response.messages.add(**each._asdict())
-        if count := sum([len(each.receipts) for each in delivered]):
-            self._uncommitted_deliveries.append((delivery.lease_revision, count))
+        for run in delivered_runs:
+            response.messages.add(**run._asdict())
+        if delivered_count := sum([len(run.receipts) for run in delivered_runs]):
+            self._uncommitted_deliveries.append((delivery.lease_revision, delivered_count))
         response.lease_ms = delivery.lease_ms
         response.waited_ms = delivery.waited_ms
         response.request_number = delivery.request_number
         response.credit_ended = delivery.ends_credit
         if delivery.credit_epoch == self._credit_epoch:  # Deleted messages use no credit.
-            self.credit += sum([each.message.length for each in delivery.leases]) - count
+            self.credit += (
+                sum([lease.message.length for lease in delivery.leases]) - delivered_count
+            )
         self._join_waiting_receivers()

@@ -118,8 +118,8 @@ class QueueSupervisor:
         return True
 
     def _id_of(self, name: str) -> int | None:
-        stored = self._state().get(name)
-        return None if stored is None else stored.head.queue_id
+        queue_state = self._state().get(name)
+        return None if queue_state is None else queue_state.head.queue_id
 
     async def _start_all_and_watch(self) -> None:
         self._may_start_queues = True
@@ -180,19 +180,19 @@ class QueueCoordinator(
     def create_leader_state(self) -> QueueSupervisor:
         state_budget = SessionStateBudget(lambda: self.state)
 
-        def make(stored: QueueState, metadata: MetadataWatch) -> RunningQueue:
+        def make(queue_state: QueueState, metadata: MetadataWatch) -> RunningQueue:
             if not self._cluster_clock.was_confirmed:
                 raise leader_unavailable_error("most nodes must first agree on the time")
-            if stored.owner.user and not self._metadata_caught_up.is_set():
+            if queue_state.owner.user and not self._metadata_caught_up.is_set():
                 raise leader_unavailable_error(
                     "the node has just started, and may have missed a revocation"
                 )
-            head = stored.head
+            head = queue_state.head
             first_id = recovery_epoch_of(self.term) * IDS_PER_RECOVERY
             head.next_message_id = max(head.next_message_id, first_id)
-            stored = replace(stored, head_data=head.SerializeToString())
+            queue_state = replace(queue_state, head_data=head.SerializeToString())
             return RunningQueue(
-                stored,
+                queue_state,
                 self.execute,
                 self._topic_access,
                 self._tails,
@@ -206,11 +206,11 @@ class QueueCoordinator(
         return QueueSupervisor(lambda: self.state, make, self._topic_access)
 
     def update_leader_state(
-        self, leading: QueueSupervisor, records: Sequence[QueueChange], state: QueueStates
+        self, supervisor: QueueSupervisor, records: Sequence[QueueChange], state: QueueStates
     ) -> None:
-        for each in records:
-            if each.head.revision == 1:
-                leading.start_queue(each.head.name)
+        for change in records:
+            if change.head.revision == 1:
+                supervisor.start_queue(change.head.name)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
@@ -221,12 +221,12 @@ class QueueCoordinator(
     async def create(self, request: pb.CreateQueueRequest, owner: Owner) -> pb.CreateQueueResponse:
         """Create a queue. The owner's permissions for its definition must already have been checked."""
         definition = validated_definition(request.definition)
-        needed = bound_topics if request.validate_only else referenced_topics
-        await require_topics(self._topic_access.view, needed(definition))
-        ends = await partition_ends(
+        required_topics_of = bound_topics if request.validate_only else referenced_topics
+        await require_topics(self._topic_access.view, required_topics_of(definition))
+        end_offsets = await partition_ends(
             self._topic_access, bound_topics(definition) if request.from_end else ()
         )
-        change = self.creation_change(request.queue, definition, owner, ends)
+        change = self.creation_change(request.queue, definition, owner, end_offsets)
         if request.validate_only:
             decision = await self.read(lambda state: QueueMachine().decide(state, change))
             return pb.CreateQueueResponse(created=bool(decision.response))
@@ -249,31 +249,34 @@ class QueueCoordinator(
             revision=1,
             created_at_ms=self._clock.wall_ms(),
             recovery_epochs={
-                partition_map_key(at): len(each)
-                for at, each in self._topic_access.recovery_cut_offsets.items()
-                if at in starts
+                partition_map_key(partition): len(cut_offsets)
+                for partition, cut_offsets in self._topic_access.recovery_cut_offsets.items()
+                if partition in starts
             },
         )
         change = build_change(
-            head, {at: (n,) * PRIORITY_LEVELS_MAX for at, n in starts.items()}, {}, {}
+            head,
+            {partition: (offset,) * PRIORITY_LEVELS_MAX for partition, offset in starts.items()},
+            {},
+            {},
         )
         add_definition(change, definition, owner)
         return change
 
     async def running_queue(self, name: str) -> RunningQueue:
         """Return the running queue. Raises UNKNOWN_QUEUE or LEADER_NOT_AVAILABLE."""
-        stored = self.state.get(name) or await self.read(lambda state: state.get(name))
-        if stored is None:
+        queue_state = self.state.get(name) or await self.read(lambda state: state.get(name))
+        if queue_state is None:
             raise unknown_native_queue(name)
-        leading = self.leader_state()
-        queue_id = stored.head.queue_id
-        if queue_id not in leading.running and leading.start_queue(name):
+        supervisor = self.leader_state()
+        queue_id = queue_state.head.queue_id
+        if queue_id not in supervisor.running and supervisor.start_queue(name):
             await asyncio.sleep(0)  # A queue that is asked for starts ahead of the others.
-        if queue_id not in leading.running:
+        if queue_id not in supervisor.running:
             raise leader_unavailable_error(
-                f"queue {name}: {leading.failures.get(queue_id, 'it is starting')}"
+                f"queue {name}: {supervisor.failures.get(queue_id, 'it is starting')}"
             )
-        return leading.running[queue_id]
+        return supervisor.running[queue_id]
 
 
 class QueueCoordinators(CoordinatorSet[QueueCoordinator]):
@@ -304,8 +307,12 @@ class QueueCoordinators(CoordinatorSet[QueueCoordinator]):
 
     def running_queues(self) -> list[RunningQueue]:
         """Return the queues that run on this node."""
-        leading = (each.leader_state() for each in self.coordinators() if each.is_leading)
-        return [queue for each in leading for queue in each.running.values()]
+        supervisors = (
+            coordinator.leader_state()
+            for coordinator in self.coordinators()
+            if coordinator.is_leading
+        )
+        return [queue for supervisor in supervisors for queue in supervisor.running.values()]
 
     def create_coordinator(self, group: ReplicatedGroup) -> QueueCoordinator:
         return self._make(group)

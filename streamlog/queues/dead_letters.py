@@ -95,20 +95,26 @@ class DeadLetterSender:
         The caller commits both choices before sending, so that a retry after a failover is recognized.
         """
         queue = self._dispatcher
-        name = self._dispatcher.config.dead_letter_topic
-        if (topic := self._topic_access.view.topic(name)) is None:
-            why = f"dead.letter.topic {name!r} does not exist; create it, or change the setting"
-            raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
-        self._check_permissions(name)
-        to = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
-        fenced_append = await self._topic_access.next_fenced_append(queue.head.outbox, to)
+        topic_name = self._dispatcher.config.dead_letter_topic
+        if (topic := self._topic_access.view.topic(topic_name)) is None:
+            error_message = (
+                f"dead.letter.topic {topic_name!r} does not exist; create it, or change the setting"
+            )
+            raise StreamlogError(Reason.UNKNOWN_TOPIC, error_message)
+        self._check_permissions(topic_name)
+        target_partition = topic.topic_id, partition_of(queue.head.name, len(topic.partitions))
+        fenced_append = await self._topic_access.next_fenced_append(
+            queue.head.outbox, target_partition
+        )
         queue.head.outbox.CopyFrom(fenced_append)
-        room = BATCH_BYTES
+        remaining_bytes = BATCH_BYTES
         id_ = -1
-        dead = queue.open_messages.by_phase[DEAD]
-        for number in range(min(BATCH_RECORDS, queue.open_messages.counts[DEAD])):
-            id_ = id_ + 1 if number and id_ + 1 in dead else next(iter(dead))
-            if (room := room - queue.open_messages.messages[id_].size_bytes) < 0 and number:
+        dead_ids = queue.open_messages.by_phase[DEAD]
+        for index in range(min(BATCH_RECORDS, queue.open_messages.counts[DEAD])):
+            id_ = id_ + 1 if index and id_ + 1 in dead_ids else next(iter(dead_ids))
+            if (
+                remaining_bytes := remaining_bytes - queue.open_messages.messages[id_].size_bytes
+            ) < 0 and index:
                 break
             queue.open_messages.split(id_, 1)
             queue.open_messages.set_delivery(
@@ -136,25 +142,29 @@ class DeadLetterSender:
             return
         if topic is None:
             raise leader_unavailable_error("this node does not know the dead-letter topic yet")
-        found = await self._topic_access.read_records(
+        records_per_message = await self._topic_access.read_records(
             [queue.open_messages.messages[id_] for id_ in ids]
         )
         self._check_permissions(topic.name)
-        letters = [
-            self._build_dead_letter(id_, parts[0].records[0], parts[0].timestamps_ms[0])
-            for id_, parts in zip(ids, found, strict=True)
-            if parts
+        dead_letters = [
+            self._build_dead_letter(id_, record_runs[0].records[0], record_runs[0].timestamps_ms[0])
+            for id_, record_runs in zip(ids, records_per_message, strict=True)
+            if record_runs
         ]
-        if topic.config.is_compacted and not all(each.HasField("key") for each in letters):
+        if topic.config.is_compacted and not all(
+            dead_letter.HasField("key") for dead_letter in dead_letters
+        ):
             raise missing_key_error(topic.name, "a dead message")
-        if letters:
-            await self._topic_access.check_schemas(topic, letters, "a dead message")
-            await self._topic_access.append(queue.head.outbox, letters)
+        if dead_letters:
+            await self._topic_access.check_schemas(topic, dead_letters, "a dead message")
+            await self._topic_access.append(queue.head.outbox, dead_letters)
         for id_ in list(
             queue.open_messages.by_phase[SENDING]
         ):  # A forced recovery may have closed some.
             queue.open_messages.close_row(id_)
-        queue.total_increments.update(dead_letters=len(letters), deleted=len(ids) - len(letters))
+        queue.total_increments.update(
+            dead_letters=len(dead_letters), deleted=len(ids) - len(dead_letters)
+        )
 
     def _missing_write_permission(self, topic: str) -> str:
         view = self._topic_access.view
@@ -162,9 +172,11 @@ class DeadLetterSender:
         return why_owner_denied(view, owner, Operation.WRITE, ResourceType.TOPIC, topic)
 
     def _check_permissions(self, topic: str) -> None:
-        why = missing_topic_permission(self._topic_access.view, self._dispatcher, Operation.READ)
-        if why := why or self._missing_write_permission(topic):
-            raise StreamlogError(Reason.PERMISSION_DENIED, why)
+        denial_reason = missing_topic_permission(
+            self._topic_access.view, self._dispatcher, Operation.READ
+        )
+        if denial_reason := denial_reason or self._missing_write_permission(topic):
+            raise StreamlogError(Reason.PERMISSION_DENIED, denial_reason)
 
     def _build_dead_letter(self, id_: int, record: Record, timestamp_ms: int) -> Record:
         """Build a dead letter. It omits the record's id, expiry and timestamp, which would
@@ -177,8 +189,8 @@ class DeadLetterSender:
         name, partition, offset, _ = original_record_of(self._dispatcher, name, message, record)
         headers = dead_letter_headers(
             (
-                (each.name, each.value if each.HasField("value") else None)
-                for each in record.headers
+                (header.name, header.value if header.HasField("value") else None)
+                for header in record.headers
             ),
             topic=name,
             partition=partition,

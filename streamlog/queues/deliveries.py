@@ -70,14 +70,14 @@ class DeliveryBuilder:
         """The number of messages so far that were closed because they could not be delivered."""
 
     async def load_messages(
-        self, leases: Sequence[RowLease], only: PartitionFilter = None
+        self, leases: Sequence[RowLease], partition_filter: PartitionFilter = None
     ) -> list[DeliveredRun]:
         """Read and return the messages of these leases. Raises StreamlogError if none can be read."""
-        dropped = self.dropped_count
-        found = await self._read_records(leases)
-        delivered = list[DeliveredRun]()
+        previous_dropped_count = self.dropped_count
+        records_by_lease_id = await self._read_records(leases)
+        delivered_runs = list[DeliveredRun]()
         for lease in leases:
-            if (parts := found.get(lease.id)) is None:
+            if (record_runs := records_by_lease_id.get(lease.id)) is None:
                 continue
             message = lease.message
             next_id = lease.id
@@ -85,52 +85,65 @@ class DeliveryBuilder:
             if (topic := self._topic_access.view.topic_by_id(message.topic_id)) is None:
                 self._drop_and_count(range(next_id, end_id), "deleted")
                 continue
-            for stored in parts:
-                if next_id < (first_id := lease.id + stored.skipped):
+            for existing_records in record_runs:
+                if next_id < (first_id := lease.id + existing_records.skipped):
                     self._drop_missing(range(next_id, first_id))
-                next_id = first_id + len(stored.records)
+                next_id = first_id + len(existing_records.records)
                 if (
                     message.run
                     or (message.topic_id, message.partition) not in self._dispatcher.resolved
                 ):
-                    place = topic.name, message.partition, message.offset + stored.skipped
+                    record_location = (
+                        topic.name,
+                        message.partition,
+                        message.offset + existing_records.skipped,
+                    )
                     ids = range(first_id, next_id)
-                    delivered.append(self._build_delivered_run(lease, ids, place, stored))
-                elif redriven := self._build_redriven_delivery(lease, topic.name, stored, only):
-                    delivered.append(redriven)
+                    delivered_runs.append(
+                        self._build_delivered_run(lease, ids, record_location, existing_records)
+                    )
+                elif redriven_run := self._build_redriven_delivery(
+                    lease, topic.name, existing_records, partition_filter
+                ):
+                    delivered_runs.append(redriven_run)
             if next_id < end_id:
                 self._drop_missing(range(next_id, end_id))
-        if not delivered and self.dropped_count > dropped:
+        if not delivered_runs and self.dropped_count > previous_dropped_count:
             with suppress(StreamlogError):  # A later delivery checks the rest.
                 await self.drop_messages_without_records(
-                    {each.message.partition_id: None for each in leases}
+                    {lease.message.partition_id: None for lease in leases}
                 )
-        return delivered
+        return delivered_runs
 
     async def drop_messages_without_records(self, partitions: Container[PartitionId]) -> None:
         """Drop the waiting messages of these partitions whose records no longer exist."""
-        held = self._dispatcher.open_messages
-        ready = (
-            id_ for id_ in held.by_phase[READY] if held.messages[id_].partition_id in partitions
+        open_messages = self._dispatcher.open_messages
+        ready_ids = (
+            id_
+            for id_ in open_messages.by_phase[READY]
+            if open_messages.messages[id_].partition_id in partitions
         )
-        for id_ in list(islice(ready, CHECKED_ROWS_MAX)):
-            if (message := held.messages.get(id_)) is None:
+        for id_ in list(islice(ready_ids, CHECKED_ROWS_MAX)):
+            if (message := open_messages.messages.get(id_)) is None:
                 continue
-            (parts,) = await self._topic_access.read_records([message])
-            if held.messages.get(id_) is not message or id_ not in held.by_phase[READY]:
+            (record_runs,) = await self._topic_access.read_records([message])
+            if (
+                open_messages.messages.get(id_) is not message
+                or id_ not in open_messages.by_phase[READY]
+            ):
                 continue  # It was leased or closed meanwhile.
             next_id = id_
-            for stored in (*parts, ExistingRecords(message.length, [], [])):
-                if next_id < (first_id := id_ + stored.skipped):
+            for existing_records in (*record_runs, ExistingRecords(message.length, [], [])):
+                if next_id < (first_id := id_ + existing_records.skipped):
                     self._drop_missing(range(next_id, first_id))
-                next_id = first_id + len(stored.records)
+                next_id = first_id + len(existing_records.records)
 
     def release(self, leases: Iterable[RowLease], delay_ms: int = 0) -> None:
         """Release leases whose messages were never sent to their worker."""
-        how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
+        settlement = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
         for id_, message, delivery, _ in leases:
             self._dispatcher.settle(
-                range(id_, id_ + message.length), delivery.lease, how, self._now()
+                range(id_, id_ + message.length), delivery.lease, settlement, self._now()
             )
             self._on_change()
 
@@ -141,64 +154,81 @@ class DeliveryBuilder:
         whose last message has left the queue meanwhile is released too, because its offset may have
         been reused.
         """
-        by_partition: dict[PartitionId, list[RowLease]] = {}
-        for each in leases:
-            partition = each.message.topic_id, each.message.partition
-            by_partition.setdefault(partition, []).append(each)
-        found: dict[int, list[ExistingRecords]] = {}
+        leases_by_partition: dict[PartitionId, list[RowLease]] = {}
+        for lease in leases:
+            partition = lease.message.topic_id, lease.message.partition
+            leases_by_partition.setdefault(partition, []).append(lease)
+        records_by_lease_id: dict[int, list[ExistingRecords]] = {}
         failure = None
-        for part in by_partition.values():
-            held: list[RowLease] = []
-            for each in part:
-                if self._dispatcher.open_messages.row_of(each.id + each.message.length - 1) is None:
-                    self.release([each])
+        for partition_leases in leases_by_partition.values():
+            open_leases: list[RowLease] = []
+            for lease in partition_leases:
+                if (
+                    self._dispatcher.open_messages.row_of(lease.id + lease.message.length - 1)
+                    is None
+                ):
+                    self.release([lease])
                 else:
-                    held.append(each)
+                    open_leases.append(lease)
             try:
-                stored = await self._topic_access.read_records([each.message for each in held])
-                found.update(zip([each.id for each in held], stored, strict=True))
+                records_per_lease = await self._topic_access.read_records(
+                    [lease.message for lease in open_leases]
+                )
+                records_by_lease_id.update(
+                    zip([lease.id for lease in open_leases], records_per_lease, strict=True)
+                )
             except StreamlogError as error:
                 failure = error
-                self.release(part, UNREADABLE_DELAY_MS)
-        if failure and not found:
+                self.release(partition_leases, UNREADABLE_DELAY_MS)
+        if failure and not records_by_lease_id:
             raise failure
-        return found
+        return records_by_lease_id
 
     def _build_redriven_delivery(
-        self, lease: RowLease, topic: str, stored: ExistingRecords, only: PartitionFilter
+        self,
+        lease: RowLease,
+        topic: str,
+        existing_records: ExistingRecords,
+        partition_filter: PartitionFilter,
     ) -> DeliveredRun | None:
         """Build the delivery of a message that may be a redriven dead letter, from its original record.
 
         Return None if the queue no longer reads the original topic, or the worker does not accept the
         original partition.
         """
-        (record,) = stored.records
-        name, partition, offset, original = original_record_of(
+        (record,) = existing_records.records
+        name, partition, offset, original_record = original_record_of(
             self._dispatcher, topic, lease.message, record
         )
-        if original is not record and name not in self._dispatcher.topics:
+        if original_record is not record and name not in self._dispatcher.topics:
             # Its topic was unbound since the redrive.
             self._drop_and_count(range(lease.id, lease.id + 1), "purged")
             return None
-        if original is not record and only is not None:
-            source = self._topic_access.view.topic(name)
-            origin = source.topic_id if source else 0, partition
-            if origin not in only:
+        if original_record is not record and partition_filter is not None:
+            source_topic = self._topic_access.view.topic(name)
+            origin = source_topic.topic_id if source_topic else 0, partition
+            if origin not in partition_filter:
                 self._dispatcher.open_messages.set_origin(lease.id, origin)
                 self.release([lease])
                 return None
-        place = (name, partition, offset)
+        record_location = (name, partition, offset)
         ids = range(lease.id, lease.id + 1)
-        return self._build_delivered_run(lease, ids, place, stored._replace(records=[original]))
+        return self._build_delivered_run(
+            lease, ids, record_location, existing_records._replace(records=[original_record])
+        )
 
     def _build_delivered_run(
-        self, lease: RowLease, ids: range, place: tuple[str, int, int], stored: ExistingRecords
+        self,
+        lease: RowLease,
+        ids: range,
+        record_location: tuple[str, int, int],
+        existing_records: ExistingRecords,
     ) -> DeliveredRun:
         delivery = lease.delivery
         return DeliveredRun(
-            *place,
-            stored.records,
-            stored.timestamps_ms,
+            *record_location,
+            existing_records.records,
+            existing_records.timestamps_ms,
             encode_receipts(self._dispatcher.head.queue_id, ids, delivery.lease),
             delivery.attempts,
             delivery.first_at_ms,
@@ -219,20 +249,20 @@ class DeliveryBuilder:
         self._on_change()
 
 
-def to_queue_messages(delivered: Iterable[DeliveredRun]) -> Iterator[pb.QueueMessage]:
+def to_queue_messages(delivered_runs: Iterable[DeliveredRun]) -> Iterator[pb.QueueMessage]:
     """Yield the messages in the form that Receive returns."""
-    for each in delivered:
-        parts = zip(each.receipts, each.timestamps_ms, each.records, strict=True)
-        for offset, (receipt, timestamp_ms, record) in enumerate(parts, each.offset):
+    for run in delivered_runs:
+        message_fields = zip(run.receipts, run.timestamps_ms, run.records, strict=True)
+        for offset, (receipt, timestamp_ms, record) in enumerate(message_fields, run.offset):
             yield pb.QueueMessage(
                 receipt=receipt,
-                topic=each.topic,
-                partition=each.partition,
+                topic=run.topic,
+                partition=run.partition,
                 offset=offset,
                 timestamp_ms=timestamp_ms,
                 record=record,
-                deliveries=each.deliveries,
-                first_delivered_at_ms=each.first_delivered_at_ms,
-                last_delivery=each.last_delivery,
-                redelivered=each.redelivered,
+                deliveries=run.deliveries,
+                first_delivered_at_ms=run.first_delivered_at_ms,
+                last_delivery=run.last_delivery,
+                redelivered=run.redelivered,
             )

@@ -131,31 +131,39 @@ class FilterIndex(Generic[Member]):
 
     def add(self, member: Member, filters: Sequence[RecordFilter]) -> None:
         """Add a member that is not in the index. If it has no filters, every record matches it."""
-        leaves, used = self._members[member] = {}, []
+        leaves, used_conditions = self._members[member] = {}, []
         if not filters:
             self._unfiltered_members[member] = None
             return
-        depth = max(2, EDGES_MAX // sum([len(each.any_of) or 1 for each in filters]))
-        for wanted in filters:
-            required, alternatives = indexable_conditions(wanted)
-            paths = [[each, *required[: depth - 1]] for each in alternatives] or [required[:depth]]
-            serialized = wanted.SerializeToString()
+        depth = max(
+            2, EDGES_MAX // sum([len(record_filter.any_of) or 1 for record_filter in filters])
+        )
+        for record_filter in filters:
+            required_conditions, alternatives = indexable_conditions(record_filter)
+            paths = [
+                [alternative, *required_conditions[: depth - 1]] for alternative in alternatives
+            ] or [required_conditions[:depth]]
+            serialized_filter = record_filter.SerializeToString()
             for path in paths:
                 node = self._root
                 for condition in sorted(path, key=self._condition_sort_key):
                     node = node.get_or_add_child(condition)
-                if (leaf := node.leaves.get(serialized)) is None:
-                    leaf = node.leaves[serialized] = _FilterLeaf(node, serialized, wanted)
+                if (leaf := node.leaves.get(serialized_filter)) is None:
+                    leaf = node.leaves[serialized_filter] = _FilterLeaf(
+                        node, serialized_filter, record_filter
+                    )
                     node.size += 1
                 leaf.members[member] = leaves[leaf] = None
-                used += (each for each in path if each.kind >= ComparisonKind.WITHIN)
-        self._condition_uses.update(used)
+                used_conditions += (
+                    condition for condition in path if condition.kind >= ComparisonKind.WITHIN
+                )
+        self._condition_uses.update(used_conditions)
 
     def remove(self, member: Member) -> None:
         """Remove a member that is in the index."""
         self._unfiltered_members.pop(member, None)
-        leaves, used = self._members.pop(member)
-        for condition in used:
+        leaves, used_conditions = self._members.pop(member)
+        for condition in used_conditions:
             decrement_count(self._condition_uses, condition)
         for leaf in leaves:
             del leaf.members[member]

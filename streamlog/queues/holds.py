@@ -27,19 +27,22 @@ _LOG = logging.getLogger(__name__)
 
 def retention_holds_of(state: QueueStates, view: ClusterView) -> HoldsResponse:
     """Return the lowest offset of each partition that these queues still need."""
-    lowest: dict[PartitionId, int] = {}
-    for queue in (each for each in state.values() if HOLD_RETENTION in each.definition.settings):
-        firsts = queue.first_unfinished()
+    lowest_offsets: dict[PartitionId, int] = {}
+    for queue in (queue for queue in state.values() if HOLD_RETENTION in queue.definition.settings):
+        first_offsets = queue.first_unfinished()
         for topic in filter(None, map(view.topic, bound_topics(queue.definition))):
             if why_owner_denied(
                 view, queue.owner, Operation.ALTER_CONFIGS, ResourceType.TOPIC, topic.name
             ):
                 continue
-            for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
-                offset = firsts.get(at, 0)
-                lowest[at] = min(offset, lowest.get(at, offset))
+            for partition in ((topic.topic_id, number) for number in range(len(topic.partitions))):
+                offset = first_offsets.get(partition, 0)
+                lowest_offsets[partition] = min(offset, lowest_offsets.get(partition, offset))
     return HoldsResponse(
-        holds=[Hold(topic_id=at[0], partition=at[1], offset=n) for at, n in lowest.items()]
+        holds=[
+            Hold(topic_id=partition[0], partition=partition[1], offset=offset)
+            for partition, offset in lowest_offsets.items()
+        ]
     )
 
 
@@ -58,7 +61,7 @@ class RetentionHolds:
         topic = self._view.topic(QUEUES_TOPIC)
         if state is None or topic is None or state.cluster_version < VERSION_WITH_RETENTION_HOLDS:
             return {}
-        lowest: dict[PartitionId, int] = {}
+        lowest_offsets: dict[PartitionId, int] = {}
         for number in range(len(topic.partitions)):
             try:
                 self._answers[number] = await self._calls.call(
@@ -69,6 +72,8 @@ class RetentionHolds:
                     _LOG.warning("retention_waits_for_queues", extra={"reason": error.message})
                     return None
             for hold in self._answers[number].holds:
-                at = hold.topic_id, hold.partition
-                lowest[at] = min(hold.offset, lowest.get(at, hold.offset))
-        return lowest
+                partition = hold.topic_id, hold.partition
+                lowest_offsets[partition] = min(
+                    hold.offset, lowest_offsets.get(partition, hold.offset)
+                )
+        return lowest_offsets

@@ -84,12 +84,12 @@ class InheritedLeases:
         because a later record may belong to a transaction that is waiting for this call. Raises
         StreamlogError.
         """
-        early = [ids for ids, lease in leases if lease == EARLY_LEASE]
+        early_id_ranges = [ids for ids, lease in leases if lease == EARLY_LEASE]
 
         def has_unread() -> bool:
             return any(
                 self._reservation.has_unread_reserved_id(ids, self._dispatcher.cursors)
-                for ids in early
+                for ids in early_id_ranges
             )
 
         if has_unread():

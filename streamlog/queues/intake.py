@@ -113,31 +113,43 @@ class TopicIntake:
         self.wake_readers()
         if not self._is_polling_ends:
             self._start_polling_ends()
-        names = queue.topics
+        topic_names = queue.topics
         self._filters = {}
-        for topic in filter(None, map(view.topic, names)):
+        for topic in filter(None, map(view.topic, topic_names)):
             filters = [
-                each.filter for each in queue.definition.bindings if each.topic == topic.name
+                binding.filter
+                for binding in queue.definition.bindings
+                if binding.topic == topic.name
             ]
-            self._filters[topic.topic_id] = filters if all(f.ByteSize() for f in filters) else []
+            self._filters[topic.topic_id] = (
+                filters if all(record_filter.ByteSize() for record_filter in filters) else []
+            )
             for number in () if queue.held_reason else range(len(topic.partitions)):
                 if (partition := (topic.topic_id, number)) not in queue.cursors:
                     queue.set_cursor(partition, (0,) * PRIORITY_LEVELS_MAX)
                     queue.head.unseen[partition_map_key(partition)] = True
-        for topic_id in dict.fromkeys(at[0] for at in queue.cursors if at[0] not in self._filters):
+        for topic_id in dict.fromkeys(
+            partition[0] for partition in queue.cursors if partition[0] not in self._filters
+        ):
             if view.topic_by_id(topic_id) or self._topic_access.is_deleted(topic_id):
                 self._forget_topic(topic_id)
         for partition in queue.cursors:
             self.on_forced_recovery(partition)
         levels = self._priority_levels()
-        before = self._readers
+        old_readers = self._readers
         self._readers = {}
-        read = () if queue.held_reason else [at for at in queue.cursors if at[0] in self._filters]
-        for key in ((at, each) for at in read for each in levels):
-            self._readers[key] = before.pop(key, None) or self._tasks.start(
-                self._run_reader(*key), "read"
+        partitions_to_read = (
+            ()
+            if queue.held_reason
+            else [partition for partition in queue.cursors if partition[0] in self._filters]
+        )
+        for reader_key in (
+            (partition, level) for partition in partitions_to_read for level in levels
+        ):
+            self._readers[reader_key] = old_readers.pop(reader_key, None) or self._tasks.start(
+                self._run_reader(*reader_key), "read"
             )
-        for task in filter(None, before.values()):
+        for task in filter(None, old_readers.values()):
             task.cancel()
 
     @property
@@ -207,14 +219,14 @@ class TopicIntake:
         Messages of other partitions may fill that limit while their receivers are slow or gone.
         Return False if none of these partitions can be read. Raises StreamlogError.
         """
-        unread = (
-            (at, level)
-            for at, level in self._readers
-            if at in partitions
-            and self._cursor_of_level(at, level) < self.ends.get(at, 0)
+        readers_with_backlog = (
+            (partition, level)
+            for partition, level in self._readers
+            if partition in partitions
+            and self._cursor_of_level(partition, level) < self.ends.get(partition, 0)
             and self._dispatcher.open_messages.room(level[0], is_wanted=True)
         )
-        if key := max(unread, key=lambda each: each[1][0], default=None):
+        if key := max(readers_with_backlog, key=lambda reader_key: reader_key[1][0], default=None):
             self._readers[key] = self._readers.pop(key)  # The others come first next time.
             await self._load_at_cursor(*key)
             if key in self._readers:
@@ -229,45 +241,49 @@ class TopicIntake:
 
         Stop at the end of each log, or when `is_needed` returns False. Raises StreamlogError.
         """
-        reserved = self._dispatcher.reservation.offsets
-        for partition in list(reserved):
+        reserved_by_partition = self._dispatcher.reservation.offsets
+        for partition in list(reserved_by_partition):
             end = await self._topic_access.end_offset(partition)
             for level in self._priority_levels():
-                while partition in reserved and partition[0] in self._filters and is_needed():
-                    last = reserved[partition][-1]
-                    left = min(end, last.offset + last.length) - self._cursor_of_level(
-                        partition, level
-                    )
-                    if left <= 0:
+                while (
+                    partition in reserved_by_partition
+                    and partition[0] in self._filters
+                    and is_needed()
+                ):
+                    last_range = reserved_by_partition[partition][-1]
+                    remaining_count = min(
+                        end, last_range.offset + last_range.length
+                    ) - self._cursor_of_level(partition, level)
+                    if remaining_count <= 0:
                         break
                     if self._topic_access.cached_batch(
                         partition, self._cursor_of_level(partition, level)
                     ):
-                        self._admit_cached_records(partition, level, left)
+                        self._admit_cached_records(partition, level, remaining_count)
                         self._on_read()
                     else:
                         await self._load_at_cursor(partition, level)
-            if partition in reserved and partition[0] not in self._filters:
+            if partition in reserved_by_partition and partition[0] not in self._filters:
                 raise leader_unavailable_error("this node does not know the queue's topics yet")
 
     def has_read_up_to(self, ends: Mapping[PartitionId, int]) -> bool:
         """Return whether each reader has reached its partition's offset in `ends`, or has no room."""
         return not self._next_postponed_key() and all(
-            self._cursor_of_level(at, level) >= ends.get(at, 0)
+            self._cursor_of_level(partition, level) >= ends.get(partition, 0)
             or not self._dispatcher.open_messages.room(level[0])
-            for at, level in self._readers
+            for partition, level in self._readers
         )
 
     def unread_count(self) -> int:
         """Return how many offsets of the topics the queue has not processed yet."""
         return sum(
-            self._dispatcher.unread_count(at, self.ends.get(at, 0))
-            for at in self._dispatcher.cursors
+            self._dispatcher.unread_count(partition, self.ends.get(partition, 0))
+            for partition in self._dispatcher.cursors
         )
 
     def has_holes(self) -> bool:
         """Return whether `unread_count` may include offsets of aborted or removed records."""
-        return any(self._has_holes.get(at) for at in self._dispatcher.cursors)
+        return any(self._has_holes.get(partition) for partition in self._dispatcher.cursors)
 
     def next_unread_positions(self, partition: PartitionId) -> list[tuple[int, int]]:
         """Return the offset and the rough timestamp of each record at which reading will continue.
@@ -277,13 +293,15 @@ class TopicIntake:
         """
         cursor = self._dispatcher.cursors[partition]
         end = self.ends.get(partition, 0)
-        stopped = self._read_position_times_ms.get(partition, {}).items()
-        postponed = [
-            (each.start, each.timestamp_ms)
-            for each in self._dispatcher.postponed.ranges_of(partition)
+        level_times_ms = self._read_position_times_ms.get(partition, {}).items()
+        postponed_positions = [
+            (postponed_range.start, postponed_range.timestamp_ms)
+            for postponed_range in self._dispatcher.postponed.ranges_of(partition)
         ]
-        return postponed + [
-            (cursor[level], at_ms) for level, at_ms in stopped if cursor[level] < end
+        return postponed_positions + [
+            (cursor[level], timestamp_ms)
+            for level, timestamp_ms in level_times_ms
+            if cursor[level] < end
         ]
 
     def estimate_bytes_from(self, partition: PartitionId, offset: int) -> int:
@@ -302,9 +320,11 @@ class TopicIntake:
             self._average_record_bytes[partition] = bounds.size_bytes / max(
                 1, bounds.end - bounds.start
             )
-            for sleeper in [each for each in self._waiting_readers if each.partition == partition]:
-                if sleeper.offset < bounds.end:
-                    self._tails.wake(sleeper)
+            for waiting_reader in [
+                reader for reader in self._waiting_readers if reader.partition == partition
+            ]:
+                if waiting_reader.offset < bounds.end:
+                    self._tails.wake(waiting_reader)
             self._apply_log_bounds(partition, bounds.start, bounds.end)
 
     def end(self) -> None:
@@ -323,11 +343,15 @@ class TopicIntake:
         task ends once a queue without filters has caught up. The queue's next read, round or change of
         definition starts it again.
         """
-        for turn in count(self._dispatcher.head.queue_id):  # The queues do not all skip at once.
+        for poll_number in count(
+            self._dispatcher.head.queue_id
+        ):  # The queues do not all skip at once.
             await asyncio.sleep(END_POLL_S)
-            for sleeper in () if turn % POLLS_PER_SKIP else list(self._waiting_readers):
-                if self._tails.has_skipped_records(sleeper):
-                    self._tails.wake(sleeper)
+            for waiting_reader in (
+                () if poll_number % POLLS_PER_SKIP else list(self._waiting_readers)
+            ):
+                if self._tails.has_skipped_records(waiting_reader):
+                    self._tails.wake(waiting_reader)
             if self._saw_control_entry or self._is_behind():
                 self._saw_control_entry = False
                 for partition in list(self._dispatcher.cursors):
@@ -342,27 +366,29 @@ class TopicIntake:
         queue = self._dispatcher
         topics = map(self._topic_access.view.topic_by_id, self._filters)
         has_room = all(map(queue.open_messages.room, range(queue.config.priority_levels)))
-        is_sized = any(each.config.effective_retention_bytes > 0 for each in topics if each)
+        has_size_retention = any(
+            topic.config.effective_retention_bytes > 0 for topic in topics if topic
+        )
         return bool(
             queue.held_reason
             or self.unread_count()
             or not has_room
-            or (is_sized and queue.open_messages.messages)
+            or (has_size_retention and queue.open_messages.messages)
         )
 
     def _forget_topic(self, topic_id: int) -> None:
         """Drop the messages of a topic that was unbound or deleted."""
         queue = self._dispatcher
         messages = self._dispatcher.open_messages.messages
-        dropped = queue.drop_rows(
-            id_ for id_, each in messages.items() if each.topic_id == topic_id
+        dropped_count = queue.drop_rows(
+            id_ for id_, row in messages.items() if row.topic_id == topic_id
         )
-        for partition in [each for each in queue.cursors if each[0] == topic_id]:
-            dropped += queue.unread_count(partition, self.ends.get(partition, 0))
+        for partition in [partition for partition in queue.cursors if partition[0] == topic_id]:
+            dropped_count += queue.unread_count(partition, self.ends.get(partition, 0))
             queue.set_cursor(partition, ())
             queue.head.recovery_epochs.pop(partition_map_key(partition), None)
             queue.head.unseen.pop(partition_map_key(partition), None)
-            for known in (
+            for values_by_partition in (
                 self.ends,
                 self._start_offsets,
                 self.problems,
@@ -370,11 +396,11 @@ class TopicIntake:
                 self._has_holes,
                 self._read_position_times_ms,
             ):
-                known.pop(partition, None)
+                values_by_partition.pop(partition, None)
         if self._topic_access.is_deleted(topic_id):
-            self._count_deleted(dropped)
+            self._count_deleted(dropped_count)
         else:
-            queue.total_increments["purged"] += dropped
+            queue.total_increments["purged"] += dropped_count
 
     async def _run_reader(self, partition: PartitionId, level: range) -> None:
         """Keep reading one partition for one priority level, as far as there is room."""
@@ -412,22 +438,24 @@ class TopicIntake:
 
     def _next_postponed_key(self) -> PartitionKey | None:
         """Return the next key whose skipped messages the queue now has room to read, if any."""
-        due = () if self._dispatcher.held_reason else self._dispatcher.postponed.keys_with_room()
-        return next((key for key in due if key[0][0] in self._filters), None)
+        keys_with_room = (
+            () if self._dispatcher.held_reason else self._dispatcher.postponed.keys_with_room()
+        )
+        return next((key for key in keys_with_room if key[0][0] in self._filters), None)
 
     async def _read_postponed_messages(self) -> None:
         """Read the messages that were skipped because their keys were backed up, while there is room."""
-        postponed = self._dispatcher.postponed
+        postponed_keys = self._dispatcher.postponed
         while key := self._next_postponed_key():
-            postponed.move_to_back(key)
+            postponed_keys.move_to_back(key)
             try:
-                await self._load_from(key[0], postponed.first_postponed_offset(key) or 0)
+                await self._load_from(key[0], postponed_keys.first_postponed_offset(key) or 0)
             except StreamlogError as error:
                 self.problems[key[0]] = error.message
                 await asyncio.sleep(RETRY_S_MAX)
                 continue
             if (
-                start := postponed.first_postponed_offset(key)
+                start := postponed_keys.first_postponed_offset(key)
             ) is not None and not self._dispatcher.held_reason:
                 self._read_postponed_from(key[0], start)
             self._on_read()
@@ -442,16 +470,20 @@ class TopicIntake:
         queue = self._dispatcher
         filters = self._filters[partition[0]]
         offsets = range(start, start + TURN_RECORDS_MAX)
-        keys = dict.fromkeys(queue.postponed.key_hashes_starting_in(partition, offsets))
-        stop, found = messages_of_keys(self._topic_access, partition, offsets, keys, filters)
+        key_hashes = dict.fromkeys(queue.postponed.key_hashes_starting_in(partition, offsets))
+        stop_offset, messages = messages_of_keys(
+            self._topic_access, partition, offsets, key_hashes, filters
+        )
         admit = partial(queue.admit, now=self._now())
-        missing = queue.postponed.resume(partition, range(start, stop), found, admit)
+        missing_count = queue.postponed.resume(
+            partition, range(start, stop_offset), messages, admit
+        )
         if self._has_holes.get(partition):
-            queue.total_increments.update(deleted=missing, cleaned=missing)
+            queue.total_increments.update(deleted=missing_count, cleaned=missing_count)
         elif filters:  # The filters have changed.
-            queue.total_increments["filtered"] += missing
+            queue.total_increments["filtered"] += missing_count
         else:
-            self._count_deleted(missing)
+            self._count_deleted(missing_count)
 
     async def _wait_for_record(self, partition: PartitionId, level: range) -> bool:
         """Wait for a record that passes the queue's filters.
@@ -529,15 +561,15 @@ class TopicIntake:
             self._start_polling_ends()
         # What was deleted before the queue first looked at the log was never its message.
         cursor = self._dispatcher.cursors[partition]
-        unseen = self._dispatcher.head.unseen
+        unseen_partitions = self._dispatcher.head.unseen
         has_looked = True
-        if unseen and unseen.pop(partition_map_key(partition), False):
+        if unseen_partitions and unseen_partitions.pop(partition_map_key(partition), False):
             has_looked = any(cursor)  # The queue may have read from the node's cache.
             self._dispatcher.set_cursor(
                 partition, cursor
             )  # The next commit stores that it has looked.
-        deleted = self._dispatcher.skip_to(partition, start)
-        self._count_deleted(deleted if has_looked else 0)
+        deleted_count = self._dispatcher.skip_to(partition, start)
+        self._count_deleted(deleted_count if has_looked else 0)
         if start > self._start_offsets.get(partition, 0):
             self._count_deleted(self._dispatcher.drop_waiting_below(partition, start))
         self._start_offsets[partition] = start
@@ -547,18 +579,18 @@ class TopicIntake:
 
         Such offsets are control entries and the holes of removed or aborted records.
         """
-        before = self._cursor_of_level(partition, level)
+        old_offset = self._cursor_of_level(partition, level)
         self._admit_cached_records(partition, level, room=0)
-        if has_moved := self._cursor_of_level(partition, level) > before:
+        if has_moved := self._cursor_of_level(partition, level) > old_offset:
             self._on_read()
         return has_moved
 
-    def _count_deleted(self, deleted: int) -> None:
-        if deleted:
-            self._dispatcher.total_increments["deleted"] += deleted
+    def _count_deleted(self, deleted_count: int) -> None:
+        if deleted_count:
+            self._dispatcher.total_increments["deleted"] += deleted_count
             _LOG.warning(
                 "queue_records_deleted",
-                extra={"queue": self._dispatcher.head.name, "count": deleted},
+                extra={"queue": self._dispatcher.head.name, "count": deleted_count},
             )
 
     def _admit_cached_records(self, partition: PartitionId, level: range, room: int) -> None:
@@ -566,28 +598,28 @@ class TopicIntake:
         queue = self._dispatcher
         offset = self._cursor_of_level(partition, level)
         now = self._now()
-        seen = 0
-        stop = offset + TURN_RECORDS_MAX
+        processed_count = 0
+        stop_offset = offset + TURN_RECORDS_MAX
         cursor = queue.cursors[partition]
         if not self._is_polling_ends:
             self._start_polling_ends()
         rows: list[MessageRange] = []
-        last = None
+        last_batch = None
         while batch := self._topic_access.cached_batch(partition, offset):
             end = batch.header.end_offset
             if batch.records:
-                offsets = range(offset, min(stop, end))
-                offset, taken, room = self._collect_message_ranges(
+                offsets = range(offset, min(stop_offset, end))
+                offset, batch_processed_count, room = self._collect_message_ranges(
                     partition, level, batch, offsets, rows, room
                 )
-                seen = seen + taken
-                last = batch
+                processed_count = processed_count + batch_processed_count
+                last_batch = batch
             else:  # The lowest priority accounts for control entries and holes.
-                seen += max(0, end - max(offset, cursor[0])) if 0 in level else 0
+                processed_count += max(0, end - max(offset, cursor[0])) if 0 in level else 0
                 self._saw_control_entry |= batch.header.control
-                stop += end - offset - 1  # Any number of holes is one step of the turn.
+                stop_offset += end - offset - 1  # Any number of holes is one step of the turn.
                 offset = end
-            if offset < end or offset >= stop:
+            if offset < end or offset >= stop_offset:
                 break
         if queue.postponed or (
             queue.config.order == "key"
@@ -597,14 +629,21 @@ class TopicIntake:
         else:
             for row in rows:
                 queue.admit(row, now)
-        if last is not None:
-            record = last.records[min(offset - last.header.base_offset, len(last.records) - 1)]
-            self._read_position_times_ms.setdefault(partition, {})[level[0]] = last.timestamp_ms(
-                record
+        if last_batch is not None:
+            record = last_batch.records[
+                min(offset - last_batch.header.base_offset, len(last_batch.records) - 1)
+            ]
+            self._read_position_times_ms.setdefault(partition, {})[level[0]] = (
+                last_batch.timestamp_ms(record)
             )
-        moved = tuple([max(at, offset) if n in level else at for n, at in enumerate(cursor)])
-        if moved != cursor:
-            self._count_deleted(queue.advance_cursor(partition, moved, seen))
+        new_cursor = tuple(
+            [
+                max(cursor_offset, offset) if priority in level else cursor_offset
+                for priority, cursor_offset in enumerate(cursor)
+            ]
+        )
+        if new_cursor != cursor:
+            self._count_deleted(queue.advance_cursor(partition, new_cursor, processed_count))
 
     def _collect_message_ranges(
         self,
@@ -613,7 +652,7 @@ class TopicIntake:
         batch: DecodedBatch,
         offsets: range,
         rows: list[MessageRange],
-        room: int,
+        free_count: int,
     ) -> tuple[int, int, int]:
         """Turn a batch's records at these offsets into message ranges, and append those to `rows`.
 
@@ -622,38 +661,45 @@ class TopicIntake:
         """
         queue = self._dispatcher
         filters = self._filters[partition[0]]
-        base = batch.header.base_offset
+        base_offset = batch.header.base_offset
         cursor = queue.cursors[partition]
-        seen = 0
-        records = batch.records[offsets.start - base : offsets.stop - base]
+        processed_count = 0
+        records = batch.records[offsets.start - base_offset : offsets.stop - base_offset]
         is_plain = queue.may_use_runs and max(cursor) <= offsets.start
         makes_runs = is_plain and self.cluster_supports_runs and not self.run_ban_count
-        takes_all = makes_runs and room > 0 and not filters
-        if takes_all and (run := try_make_run(partition, offsets.start, batch, records[:room])):
+        takes_all = makes_runs and free_count > 0 and not filters
+        if takes_all and (
+            run := try_make_run(partition, offsets.start, batch, records[:free_count])
+        ):
             append_or_merge_row(rows, run)
-            return offsets.start + run.run, run.run, room - run.run
+            return offsets.start + run.run, run.run, free_count - run.run
         for offset, record in enumerate(records, start=offsets.start):
-            if room <= 0:
-                return offset, seen, room
+            if free_count <= 0:
+                return offset, processed_count, free_count
             priority = priority_of(record)
             if priority not in level or offset < cursor[priority]:
                 continue
-            seen += 1
-            if filters and not any(passes_filter(each, record) for each in filters):
+            processed_count += 1
+            if filters and not any(
+                passes_filter(record_filter, record) for record_filter in filters
+            ):
                 queue.total_increments["filtered"] += 1
                 continue
             run = try_make_run(partition, offset, batch, [record]) if makes_runs else None
-            at_ms = batch.timestamp_ms(record)
+            timestamp_ms = batch.timestamp_ms(record)
             append_or_merge_row(
-                rows, run or message_from_record(partition, offset, at_ms, record, priority)
+                rows, run or message_from_record(partition, offset, timestamp_ms, record, priority)
             )
-            room -= 1
-        return offsets.start + len(records), seen, room
+            free_count -= 1
+        return offsets.start + len(records), processed_count, free_count
 
     def _priority_levels(self) -> list[range]:
         """Return the range of message priorities that each of the queue's priority levels covers."""
-        top = self._dispatcher.config.priority_levels - 1
-        return [*(range(n, n + 1) for n in range(top)), range(top, PRIORITY_LEVELS_MAX)]
+        top_level = self._dispatcher.config.priority_levels - 1
+        return [
+            *(range(priority, priority + 1) for priority in range(top_level)),
+            range(top_level, PRIORITY_LEVELS_MAX),
+        ]
 
     def _cursor_of_level(self, partition: PartitionId, level: range) -> int:
         return min(self._dispatcher.cursors[partition][level.start : level.stop])

@@ -22,9 +22,9 @@ def may_alter_queue(view: ClusterView, call: IncomingCall, queue: str) -> bool:
     return not why_owner_denied(view, owner_of(call), Operation.DELETE, ResourceType.GROUP, queue)
 
 
-def redact_labels(serialized: bytes) -> bytes:
+def redact_labels(serialized_response: bytes) -> bytes:
     """Return a DescribeQueueResponse in which the secrets in the labels are redacted."""
-    response = DescribeQueueResponse.FromString(serialized)
+    response = DescribeQueueResponse.FromString(serialized_response)
     labels = response.queue.definition.labels
     for key, value in sorted(labels.items()):
         if not key.endswith(_SNS_FILTER_SUFFIX):

@@ -84,8 +84,13 @@ class LocalWorker(QueueReceiver):
         """The number of messages that wait for a worker, whether they have been read or not."""
         queue = self._dispatcher
         counts = self._dispatcher.open_messages.counts
-        unread = sum([queue.unread_count(at, self._known_end(at)) for at in queue.cursors])
-        return counts[READY] + counts[DELAYED] + unread
+        unread_count = sum(
+            [
+                queue.unread_count(partition, self._known_end(partition))
+                for partition in queue.cursors
+            ]
+        )
+        return counts[READY] + counts[DELAYED] + unread_count
 
     @property
     def has_deliverable(self) -> bool:
@@ -107,9 +112,11 @@ class LocalWorker(QueueReceiver):
         """Lease up to `count` of the next messages, skipping any whose records were erased."""
         deliveries = self._workers.deliveries
         while True:
-            dropped = deliveries.dropped_count
-            if (found := await self._lease_once(count)) or deliveries.dropped_count == dropped:
-                return found
+            previous_dropped_count = deliveries.dropped_count
+            if (
+                delivered_runs := await self._lease_once(count)
+            ) or deliveries.dropped_count == previous_dropped_count:
+                return delivered_runs
 
     async def _lease_once(self, count: int) -> list[DeliveredRun]:
         self.commits.check_running()
@@ -132,33 +139,37 @@ class LocalWorker(QueueReceiver):
     async def peek(self, count: int) -> list[ExistingRecords]:
         """Return the records of up to `count` messages that `lease` would take next."""
         while rows := self._next_message_ranges(count):
-            if found := [
-                each for parts in await self._topic_access.read_records(rows) for each in parts
+            if record_runs := [
+                existing_records
+                for row_records in await self._topic_access.read_records(rows)
+                for existing_records in row_records
             ]:
-                return found
-            dropped = self._workers.deliveries.dropped_count  # The records were erased or trimmed.
+                return record_runs
+            previous_dropped_count = (
+                self._workers.deliveries.dropped_count
+            )  # The records were erased or trimmed.
             await self._workers.deliveries.drop_messages_without_records(
-                [each.partition_id for each in rows]
+                [row.partition_id for row in rows]
             )
-            if self._workers.deliveries.dropped_count == dropped:
+            if self._workers.deliveries.dropped_count == previous_dropped_count:
                 break
             await asyncio.sleep(0)
         return []
 
     def _next_message_ranges(self, count: int) -> list[MessageRange]:
         rows = []
-        room = RECEIVE_BYTES_MAX
+        remaining_bytes = RECEIVE_BYTES_MAX
         for row in islice(self._dispatcher.open_messages.deliverable_messages(), count):
-            length = min(count, row.length, max(1, room // max(1, row.size_bytes)))
+            length = min(count, row.length, max(1, remaining_bytes // max(1, row.size_bytes)))
             rows.append(row.subrange(0, length))
             count = count - length
-            room = room - length * row.size_bytes
-            if count <= 0 or room <= 0:
+            remaining_bytes = remaining_bytes - length * row.size_bytes
+            if count <= 0 or remaining_bytes <= 0:
                 break
         return rows
 
     def list_unfinished(
-        self, at: PartitionId, start: int, count: int
+        self, partition: PartitionId, start: int, count: int
     ) -> list[tuple[MessageRange, DeliveryState, tuple[int, ...]]]:
         """Describe the first `count` unfinished messages from offset `start` on.
 
@@ -166,46 +177,60 @@ class LocalWorker(QueueReceiver):
         that the queue has not read yet also comes with the partition's read position, which has an
         offset for each priority.
         """
-        held = self._dispatcher.open_messages
-        cursor = self._dispatcher.cursors.get(at, (0,))
-        unread = range(max(start, min(cursor)), self._known_end(at))[:count]
-        found = {
-            offset: (MessageRange(*at, offset, 0, 0, 0, 0, 0, 1), NEVER_DELIVERED, cursor)
-            for offset in unread
+        open_messages = self._dispatcher.open_messages
+        cursor = self._dispatcher.cursors.get(partition, (0,))
+        unread_offsets = range(max(start, min(cursor)), self._known_end(partition))[:count]
+        messages_by_offset = {
+            offset: (MessageRange(*partition, offset, 0, 0, 0, 0, 0, 1), NEVER_DELIVERED, cursor)
+            for offset in unread_offsets
         }
-        rows = ((m.offset, id_) for id_, m in held.messages.items() if m.offset + m.length > start)
-        left = count
+        rows = (
+            (row.offset, id_)
+            for id_, row in open_messages.messages.items()
+            if row.offset + row.length > start
+        )
+        remaining_count = count
         for offset, id_ in nsmallest(count, rows):
-            row = held.messages[id_]
-            for index in range(max(0, start - offset), row.length)[:left]:
-                found[offset + index] = row.subrange(index, 1), held.delivery_of(id_), ()
-                left -= 1
-        return [found[offset] for offset in sorted(found)[:count]]
+            row = open_messages.messages[id_]
+            for index in range(max(0, start - offset), row.length)[:remaining_count]:
+                messages_by_offset[offset + index] = (
+                    row.subrange(index, 1),
+                    open_messages.delivery_of(id_),
+                    (),
+                )
+                remaining_count -= 1
+        return [messages_by_offset[offset] for offset in sorted(messages_by_offset)[:count]]
 
     def lease_of(self, receipt: bytes) -> RowLease | None:
         """Return the lease of one message, unless it has ended."""
-        ((ids, number),), held = (
+        ((ids, lease_number),), open_messages = (
             decode_receipts([receipt], self._dispatcher.head.queue_id),
             self._dispatcher.open_messages,
         )
-        if (row := held.row_of(ids.start)) is None:
+        if (row := open_messages.row_of(ids.start)) is None:
             return None
-        if (delivery := held.delivery_of(row)).phase != LEASED or delivery.lease != number:
+        if (
+            delivery := open_messages.delivery_of(row)
+        ).phase != LEASED or delivery.lease != lease_number:
             return None
-        return RowLease(ids.start, held.messages[row].subrange(ids.start - row, 1), delivery, True)
+        return RowLease(
+            ids.start, open_messages.messages[row].subrange(ids.start - row, 1), delivery, True
+        )
 
     async def read_leased(self, receipt: bytes) -> DeliveredRun | None:
         """Read a leased message again. Return None if its lease has ended."""
         if (lease := self.lease_of(receipt)) is None:
             return None
         await self._topic_access.read_records([lease.message])  # A failure here keeps the lease.
-        found = await self._workers.deliveries.load_messages([lease])
-        return found[0] if found else None
+        delivered_runs = await self._workers.deliveries.load_messages([lease])
+        return delivered_runs[0] if delivered_runs else None
 
-    def start_session_index(self, stored: StoredSessions, wake: Callable[[], None]) -> SessionIndex:
+    def start_session_index(
+        self, stored_sessions: StoredSessions, wake: Callable[[], None]
+    ) -> SessionIndex:
         """Begin to index the messages by session. The index calls `wake` when one becomes ready."""
         self.commits.wake()  # The readers get more room.
-        return SessionIndex(self._dispatcher, stored, self._topic_access, wake)
+        return SessionIndex(self._dispatcher, stored_sessions, self._topic_access, wake)
 
     @property
     def is_paused(self) -> bool:
@@ -245,9 +270,9 @@ class LocalWorker(QueueReceiver):
         now = self._workers.current_time()
         if disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
             disposition = pb.DISPOSITION_ACK
-        how = pb.Settlement(disposition=disposition, duration_ms=delay_ms)
-        for ids, number in decode_receipts(receipts, queue.head.queue_id):
-            results = queue.settle(ids, number, how, now)
+        settlement = pb.Settlement(disposition=disposition, duration_ms=delay_ms)
+        for ids, lease_number in decode_receipts(receipts, queue.head.queue_id):
+            results = queue.settle(ids, lease_number, settlement, now)
             if disposition == pb.DISPOSITION_ACK and pb.SETTLE_RESULT_LEASE_ENDED in results:
                 queue.total_increments["acknowledged"] += queue.drop_messages(ids)
         if disposition != pb.DISPOSITION_ACK:
@@ -264,8 +289,10 @@ class LocalWorker(QueueReceiver):
         queue = self._dispatcher
         by_phase = self._dispatcher.open_messages.by_phase
         self._intake.wake_readers()
-        for at in list(queue.cursors):
-            queue.total_increments["purged"] += queue.skip_to(at, self._known_end(at))
+        for partition_id in list(queue.cursors):
+            queue.total_increments["purged"] += queue.skip_to(
+                partition_id, self._known_end(partition_id)
+            )
         queue.total_increments["purged"] += queue.drop_rows([*by_phase[READY], *by_phase[DELAYED]])
 
     def first_unfinished(self, partition: PartitionId) -> int:
@@ -275,7 +302,10 @@ class LocalWorker(QueueReceiver):
             for row in self._dispatcher.open_messages.messages.values()
             if (row.topic_id, row.partition) == partition
         ]
-        offsets += (each.start for each in self._dispatcher.postponed.ranges_of(partition))
+        offsets += (
+            postponed_range.start
+            for postponed_range in self._dispatcher.postponed.ranges_of(partition)
+        )
         return min([*offsets, *self._dispatcher.cursors.get(partition, (0,))])
 
     def waiting_message_ranges(self) -> list[tuple[MessageRange, tuple[int, ...]]]:
@@ -291,7 +321,9 @@ class LocalWorker(QueueReceiver):
             (queue.open_messages.messages[id_], ())
             for id_ in (*by_phase[READY], *by_phase[DELAYED])
         ]
-        for at, cursor in queue.cursors.items():
-            if (length := self._known_end(at) - min(cursor)) > 0:
-                rows.append((MessageRange(*at, min(cursor), 0, 0, 0, 0, 0, length), cursor))
+        for partition_id, cursor in queue.cursors.items():
+            if (length := self._known_end(partition_id) - min(cursor)) > 0:
+                rows.append(
+                    (MessageRange(*partition_id, min(cursor), 0, 0, 0, 0, 0, length), cursor)
+                )
         return rows

@@ -71,26 +71,26 @@ class MetadataWatch:
 
     def notify(self) -> None:
         """Call each callback that watches a subject that has changed."""
-        concerned: dict[MetadataCallback, None] = {}
+        callbacks: dict[MetadataCallback, None] = {}
         changes = self._view.topic_changes
-        changed = changes.changed_since(self._seen_topic_change_count)
+        changed_topics = changes.changed_since(self._seen_topic_change_count)
         self._seen_topic_change_count = changes.change_count
         subjects: Iterable[Subject] = self._watched_values
-        if changed is not None:
+        if changed_topics is not None:
             subjects = (
-                *changed.values(),
-                *changed,
+                *changed_topics.values(),
+                *changed_topics,
                 WatchedSubject.POLICY,
                 WatchedSubject.EVERYTHING,
             )
         for subject in filter(self._watched_values.__contains__, subjects):
             entry = self._watched_values[subject]
-            seen = entry.last_value
+            previous_value = entry.last_value
             entry.last_value = self._value_of(subject)
-            if seen is not entry.last_value and seen != entry.last_value:
-                concerned |= entry.followers
-        for follower in concerned:
-            follower()
+            if previous_value is not entry.last_value and previous_value != entry.last_value:
+                callbacks |= entry.followers
+        for callback in callbacks:
+            callback()
 
     def _value_of(self, subject: Subject) -> object:
         if isinstance(subject, str):

@@ -32,37 +32,39 @@ async def peek_oldest(
     check_range("max_messages", count, 0, RECEIVE_MESSAGES_MAX)
     messages = list[MessageRange]()
     deliveries = list[DeliveryState]()
-    left = count or 1
-    room = RECEIVE_BYTES_MAX
-    for id_ in heapq.nsmallest(left, queue.open_messages.messages):
+    remaining_count = count or 1
+    remaining_bytes = RECEIVE_BYTES_MAX
+    for id_ in heapq.nsmallest(remaining_count, queue.open_messages.messages):
         row = queue.open_messages.messages[id_]
-        fitting = max(room // max(1, row.size_bytes), 0 if messages else 1)
-        length = min(left, row.length, fitting)
+        fitting_count = max(remaining_bytes // max(1, row.size_bytes), 0 if messages else 1)
+        length = min(remaining_count, row.length, fitting_count)
         if length <= 0:
             break
         messages.append(row.subrange(0, length))
         deliveries.append(queue.open_messages.delivery_of(id_))
-        left = left - length
-        room = room - length * row.size_bytes
-    found = await topic_access.read_records(messages)
+        remaining_count = remaining_count - length
+        remaining_bytes = remaining_bytes - length * row.size_bytes
+    records_per_range = await topic_access.read_records(messages)
     response = pb.PeekResponse()
-    for row, delivery, parts in zip(messages, deliveries, found, strict=True):
+    for row, delivery, record_runs in zip(messages, deliveries, records_per_range, strict=True):
         if (topic := topic_access.view.topic_by_id(row.topic_id)) is None:
             continue
-        for skipped, (record, timestamp_ms) in enumerate_records(parts):
-            message = row.subrange(skipped, 1)
-            name, partition, offset, original = original_record_of(
+        for index, (record, timestamp_ms) in enumerate_records(record_runs):
+            message = row.subrange(index, 1)
+            topic_name, partition, offset, original_record = original_record_of(
                 queue, topic.name, message, record
             )
-            if name in topics:
-                shown = pb.QueueMessage(
-                    topic=name,
+            if topic_name in topics:
+                queue_message = pb.QueueMessage(
+                    topic=topic_name,
                     partition=partition,
                     offset=offset,
                     timestamp_ms=timestamp_ms,
-                    record=original,
+                    record=original_record,
                     deliveries=delivery.attempts,
                     first_delivered_at_ms=delivery.first_at_ms,
                 )
-                response.messages.add(message=shown, state=_STATES.get(delivery.phase, "dead"))
+                response.messages.add(
+                    message=queue_message, state=_STATES.get(delivery.phase, "dead")
+                )
     return response

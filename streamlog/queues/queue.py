@@ -159,9 +159,14 @@ class RunningQueue:
         self._allowance.update_suspension()
         self._intake.sync_readers()
         self._dead_letter_resolver.forget_invalid_offsets()
-        topic_ids = (at[0] for at in (*self._dispatcher.cursors, *self._dispatcher.resolved))
-        other = WatchedSubject.EVERYTHING if self._dispatcher.held_reason else WatchedSubject.POLICY
-        self._metadata.watch(self.sync_with_metadata, [*self.topics, *topic_ids, other])
+        topic_ids = (
+            partition_id[0]
+            for partition_id in (*self._dispatcher.cursors, *self._dispatcher.resolved)
+        )
+        cluster_subject = (
+            WatchedSubject.EVERYTHING if self._dispatcher.held_reason else WatchedSubject.POLICY
+        )
+        self._metadata.watch(self.sync_with_metadata, [*self.topics, *topic_ids, cluster_subject])
         self._commits.wake()
 
     def attach_local_worker(self, wake: Callable[[], None]) -> LocalWorker:
@@ -185,14 +190,16 @@ class RunningQueue:
 
     async def alter(self, request: pb.AlterQueueRequest, caller: Owner) -> pb.AlterQueueResponse:
         """Change the definition. The caller's permissions for the new one must have been checked."""
-        before = self._dispatcher.definition
-        after = altered_definition(before, request)
+        old_definition = self._dispatcher.definition
+        new_definition = altered_definition(old_definition, request)
         if self.stream_group:
-            self.stream_group.check_definition(after)
+            self.stream_group.check_definition(new_definition)
         await require_topics(self._topic_access.view, referenced_topics(request.definition))
-        added = [name for name in bound_topics(after) if name not in self.topics]
-        ends = await partition_ends(self._topic_access, added if request.from_end else ())
-        if not allows_message_runs(limits.QueueConfig.from_overrides(after.settings)):
+        added_topics = [name for name in bound_topics(new_definition) if name not in self.topics]
+        end_offsets = await partition_ends(
+            self._topic_access, added_topics if request.from_end else ()
+        )
+        if not allows_message_runs(limits.QueueConfig.from_overrides(new_definition.settings)):
             self._intake.run_ban_count += 1
             try:
                 while self._dispatcher.open_messages.runs:
@@ -200,15 +207,17 @@ class RunningQueue:
                     await self._commits.wait_for_commit()
             finally:
                 self._intake.run_ban_count -= 1
-        if self._dispatcher.definition is not before:
+        if self._dispatcher.definition is not old_definition:
             raise leader_unavailable_error(f"queue {self.name} was altered meanwhile")
-        is_taken_over = request.take_ownership or changes_owner(before, after)
-        self._dispatcher.redefine(after, caller if is_taken_over else self._dispatcher.owner)
+        is_taken_over = request.take_ownership or changes_owner(old_definition, new_definition)
+        self._dispatcher.redefine(
+            new_definition, caller if is_taken_over else self._dispatcher.owner
+        )
         self.sync_with_metadata()
-        for partition, end in ends.items():
-            self._dispatcher.set_cursor(partition, (end,) * limits.PRIORITY_LEVELS_MAX)
+        for partition, end_offset in end_offsets.items():
+            self._dispatcher.set_cursor(partition, (end_offset,) * limits.PRIORITY_LEVELS_MAX)
         await self._commits.wait_for_commit()
-        return pb.AlterQueueResponse(definition=after)
+        return pb.AlterQueueResponse(definition=new_definition)
 
     async def peek(self, request: pb.PeekRequest) -> pb.PeekResponse:
         """Return the oldest messages without delivering them."""
@@ -230,12 +239,19 @@ class RunningQueue:
     async def seek(self, request: pb.SeekQueueRequest) -> pb.SeekQueueResponse:
         """Restart the queue at a time, and wait for the commit."""
         topics = self.topics
-        bounds = await partition_bounds(self._topic_access, topics, request.timestamp_ms)
+        bounds_by_partition = await partition_bounds(
+            self._topic_access, topics, request.timestamp_ms
+        )
         if topics != self.topics:  # The retry checks the permissions again.
             raise leader_unavailable_error(f"the topics of queue {self.name} have changed")
         if self.stream_group:
             self.stream_group.set_start_id((0, 0))
-        await self.restart_at({at: each.offset_at_time for at, each in bounds.items()})
+        await self.restart_at(
+            {
+                partition_id: bounds.offset_at_time
+                for partition_id, bounds in bounds_by_partition.items()
+            }
+        )
         return pb.SeekQueueResponse()
 
     async def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
@@ -264,33 +280,37 @@ class RunningQueue:
         """Describe the queue. Unless the request has `from_memory`, catch up and commit first."""
         if not request.from_memory:
             await self.catch_up()
-        resolved = await self._dead_letter_resolver.describe() if request.with_resolved else None
+        resolved_dead_letters = (
+            await self._dead_letter_resolver.describe() if request.with_resolved else None
+        )
         if not request.from_memory:
             await self._commits.wait_for_commit()
-        return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved)
+        return pb.DescribeQueueResponse(queue=self.description(), resolved=resolved_dead_letters)
 
     def description(self) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
-        described = self._status_reporter.description(
+        description = self._status_reporter.description(
             self._now(), len(self.workers.receivers.waiting)
         )
         if self.stream_group:
-            described.status.waiting_receivers += self.stream_group.new_entries.waiting_count
-            described.status.problems.extend(self.stream_group.problems())
-        return described
+            description.status.waiting_receivers += self.stream_group.new_entries.waiting_count
+            description.status.problems.extend(self.stream_group.problems())
+        return description
 
     async def catch_up(self) -> None:
         """Read the topics up to their current ends, as far as there is room, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
-                bounds = await partition_bounds(self._topic_access, self.topics)
-                for partition, each in bounds.items():
-                    self._intake.update_bounds(partition, each)
-                ends = {
-                    partition: min(each.held_at, each.end) if each.HasField("held_at") else each.end
-                    for partition, each in bounds.items()
+                bounds_by_partition = await partition_bounds(self._topic_access, self.topics)
+                for partition, bounds in bounds_by_partition.items():
+                    self._intake.update_bounds(partition, bounds)
+                end_offsets = {
+                    partition: min(bounds.held_at, bounds.end)
+                    if bounds.HasField("held_at")
+                    else bounds.end
+                    for partition, bounds in bounds_by_partition.items()
                 }
-                while not self._intake.has_read_up_to(ends):
+                while not self._intake.has_read_up_to(end_offsets):
                     self._read_event = self._read_event or asyncio.Event()
                     await self._read_event.wait()
 
@@ -317,8 +337,8 @@ class RunningQueue:
         self._dead_letters.start_if_needed()
         if queue.throttle.breaker_open_until_ms > self._logged_breaker_until_ms:
             self._logged_breaker_until_ms = queue.throttle.breaker_open_until_ms
-            why = queue.throttle.why_paused(now.monotonic_ms)
-            _LOG.warning("queue_paused", extra={"queue": self.name, "reason": why})
+            pause_reason = queue.throttle.why_paused(now.monotonic_ms)
+            _LOG.warning("queue_paused", extra={"queue": self.name, "reason": pause_reason})
         if not (self._commits.is_commit_due(now.monotonic_ms) or has_leased):
             return True
         change = queue.next_change(now, self.workers.streams_for_reservation())

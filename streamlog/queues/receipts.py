@@ -40,22 +40,28 @@ def decode_receipts(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased
     Raises INVALID_REQUEST for a malformed receipt.
     """
     if not {*map(len, receipts)} <= {_RECEIPT.size}:
-        wrong = next(each for each in receipts if len(each) != _RECEIPT.size)
-        why = f"the receipt {wrong[:32]!r} was not issued by Receive or Consume"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
-    found: list[LeasedRange] = []
-    first = end = last_lease = FOREIGN_MESSAGE_ID
+        malformed_receipt = next(receipt for receipt in receipts if len(receipt) != _RECEIPT.size)
+        error_message = (
+            f"the receipt {malformed_receipt[:32]!r} was not issued by Receive or Consume"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+    leased_ranges: list[LeasedRange] = []
+    first_id = end_id = last_lease = FOREIGN_MESSAGE_ID
     for queue_id, id_, lease in _RECEIPT.iter_unpack(b"".join(receipts)):
-        if id_ == end and lease == last_lease and queue_id == own_queue_id:
-            end += 1
+        if id_ == end_id and lease == last_lease and queue_id == own_queue_id:
+            end_id += 1
             continue
-        if first < end:
-            found.append((range(first, end), last_lease))
-        first, last_lease = (
+        if first_id < end_id:
+            leased_ranges.append((range(first_id, end_id), last_lease))
+        first_id, last_lease = (
             (id_, lease) if queue_id == own_queue_id else (FOREIGN_MESSAGE_ID, FOREIGN_MESSAGE_ID)
         )
-        end = first + 1
-    return [*found, (range(first, end), last_lease)] if first < end else found
+        end_id = first_id + 1
+    return (
+        [*leased_ranges, (range(first_id, end_id), last_lease)]
+        if first_id < end_id
+        else leased_ranges
+    )
 
 
 def checked_settlements(
@@ -65,15 +71,21 @@ def checked_settlements(
 
     Raises INVALID_REQUEST.
     """
-    count = sum([len(each.receipts) or 1 for each in settlements])
-    check_range("the number of receipts", count, 1, SETTLE_RECEIPTS_MAX)
-    found: list[tuple[LeasedRange, pb.Settlement]] = []
-    for each in settlements:
-        check_range("disposition", each.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND)
-        check_range("duration_ms", each.duration_ms, 0, DURATION_MS_MAX)
-        found += zip(decode_receipts(each.receipts[:], queue.head.queue_id), repeat(each))
-        if each.disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
-            name = queue.head.name
-            why = f"queue {name} has no dead.letter.topic: set one, or ack or nack the message"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-    return found
+    receipt_count = sum([len(settlement.receipts) or 1 for settlement in settlements])
+    check_range("the number of receipts", receipt_count, 1, SETTLE_RECEIPTS_MAX)
+    ranges_with_settlements: list[tuple[LeasedRange, pb.Settlement]] = []
+    for settlement in settlements:
+        check_range(
+            "disposition", settlement.disposition, pb.DISPOSITION_ACK, pb.DISPOSITION_EXTEND
+        )
+        check_range("duration_ms", settlement.duration_ms, 0, DURATION_MS_MAX)
+        ranges_with_settlements += zip(
+            decode_receipts(settlement.receipts[:], queue.head.queue_id), repeat(settlement)
+        )
+        if settlement.disposition == pb.DISPOSITION_REJECT and not queue.config.dead_letter_topic:
+            queue_name = queue.head.name
+            error_message = (
+                f"queue {queue_name} has no dead.letter.topic: set one, or ack or nack the message"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+    return ranges_with_settlements

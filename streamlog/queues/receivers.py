@@ -75,15 +75,15 @@ class WaitingReceivers:
     def can_serve_any(self) -> bool:
         """Return whether a message is deliverable from a partition that a waiting receiver accepts."""
         has_offers = self._dispatcher.open_messages.has_deliverable
-        return has_offers() and any(has_offers(each.partitions) for each in self.waiting)
+        return has_offers() and any(has_offers(receiver.partitions) for receiver in self.waiting)
 
     def serve(self, now: ClockReading) -> ServeResult:
         """Lease messages to the waiting receivers in order, up to the limits of one round."""
         queue = self._dispatcher
-        messages = 0
-        rows = 0
+        message_count = 0
+        row_count = 0
         for receiver in list(self.waiting) if queue.open_messages.has_deliverable() else ():
-            if messages >= ROUND_MESSAGES or rows >= ROUND_ROWS:
+            if message_count >= ROUND_MESSAGES or row_count >= ROUND_ROWS:
                 return ServeResult(has_leased=True, has_more=True)
             if (
                 not queue.open_messages.has_deliverable()
@@ -91,15 +91,15 @@ class WaitingReceivers:
             ):
                 break
             if queue.open_messages.has_deliverable(receiver.partitions):
-                lessee = receiver.lease_options(queue)
-                leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lessee, now)
-                self._give_leases(receiver, leases, lessee, now)
-                messages += sum([each.message.length for each in leases])
-                rows += len(leases)
+                lease_options = receiver.lease_options(queue)
+                leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lease_options, now)
+                self._give_leases(receiver, leases, lease_options, now)
+                message_count += sum([lease.message.length for lease in leases])
+                row_count += len(leases)
         for receiver in list(self._wanting_immediate_answer):
             self.leave(receiver)
             receiver.accept_leases((), receiver.lease_options(queue).lease_ms, now.monotonic_ms)
-        return ServeResult(has_leased=rows > 0, has_more=False)
+        return ServeResult(has_leased=row_count > 0, has_more=False)
 
     def serve_before_commit(self, now: ClockReading) -> None:
         """Lease reserved messages to the waiting streams in order, without waiting for a commit.

@@ -53,24 +53,28 @@ class DeadLetterResolver:
 
         That happens when the dead-letter topic is deleted, or a forced recovery truncates it.
         """
-        for at in list(self._dispatcher.resolved):
-            if self._topic_access.is_deleted(at[0]):
-                self._dispatcher.set_resolved_dead_letters(at, ResolvedOffsets())
-            self.on_forced_recovery(at)
+        for partition_id in list(self._dispatcher.resolved):
+            if self._topic_access.is_deleted(partition_id[0]):
+                self._dispatcher.set_resolved_dead_letters(partition_id, ResolvedOffsets())
+            self.on_forced_recovery(partition_id)
 
-    def on_forced_recovery(self, at: PartitionId) -> None:
+    def on_forced_recovery(self, partition_id: PartitionId) -> None:
         """Forget the redrives and purges at the offsets that a forced recovery has cut off and reuses."""
         queue = self._dispatcher
-        recoveries = self._topic_access.recovery_cut_offsets.get(at, ())
-        if at not in queue.resolved:
+        cut_offsets = self._topic_access.recovery_cut_offsets.get(partition_id, ())
+        if partition_id not in queue.resolved:
             return
-        bounds, epoch = queue.resolved[at]
-        if epoch > len(recoveries):
-            self._topic_access.evict(at)
-        elif epoch < len(recoveries):
-            kept = offset_ranges.below(bounds, recoveries[epoch])
-            queue.set_resolved_dead_letters(at, ResolvedOffsets(tuple(kept), len(recoveries)))
-            queue.total_increments["deleted"] += queue.truncate_partition(at, recoveries[epoch])
+        bounds, epoch = queue.resolved[partition_id]
+        if epoch > len(cut_offsets):
+            self._topic_access.evict(partition_id)
+        elif epoch < len(cut_offsets):
+            surviving_bounds = offset_ranges.below(bounds, cut_offsets[epoch])
+            queue.set_resolved_dead_letters(
+                partition_id, ResolvedOffsets(tuple(surviving_bounds), len(cut_offsets))
+            )
+            queue.total_increments["deleted"] += queue.truncate_partition(
+                partition_id, cut_offsets[epoch]
+            )
 
     async def describe(self) -> pb.ResolvedDeadLetters:
         """Return the offsets of the redriven or purged dead letters. Raises StreamlogError."""
@@ -79,11 +83,13 @@ class DeadLetterResolver:
         if (topic := self._topic_access.view.topic(name)) is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"dead.letter.topic {name!r} does not exist")
         response = pb.ResolvedDeadLetters(topic=name, topic_id=topic.topic_id)
-        for at in ((topic.topic_id, number) for number in range(len(topic.partitions))):
-            if at in self._dispatcher.resolved:
-                await self._topic_access.end_offset(at)  # This detects a forced recovery.
+        for partition_id in (
+            (topic.topic_id, partition_index) for partition_index in range(len(topic.partitions))
+        ):
+            if partition_id in self._dispatcher.resolved:
+                await self._topic_access.end_offset(partition_id)  # This detects a forced recovery.
             response.partitions.add(
-                bounds=self._dispatcher.resolved.get(at, ResolvedOffsets()).bounds
+                bounds=self._dispatcher.resolved.get(partition_id, ResolvedOffsets()).bounds
             )
         return response
 
@@ -93,19 +99,23 @@ class DeadLetterResolver:
         A request that is refused changes nothing.
         """
         queue = self._dispatcher
-        at = self._partition_of(request)
-        start, messages = await self._read_dead_letters(at, request)
-        bounds = list(queue.resolved.get(at, ResolvedOffsets()).bounds)
-        room = 2 * RANGES_MAX - sum(len(r.bounds) for p, r in queue.resolved.items() if p != at)
-        offset_ranges.add(bounds, 0, start)
+        partition_id = self._partition_of(request)
+        start_offset, messages = await self._read_dead_letters(partition_id, request)
+        bounds = list(queue.resolved.get(partition_id, ResolvedOffsets()).bounds)
+        bound_count_limit = 2 * RANGES_MAX - sum(
+            len(resolved_offsets.bounds)
+            for other_partition_id, resolved_offsets in queue.resolved.items()
+            if other_partition_id != partition_id
+        )
+        offset_ranges.add(bounds, 0, start_offset)
         response = pb.ResolveDeadLettersResponse()
         now = self._now()
         for letter, message in zip(request.letters, messages, strict=False):
-            first = letter.offset - letter.others_before
-            end = letter.offset + 1
+            first_offset = letter.offset - letter.others_before
+            end_offset = letter.offset + 1
             if message is not None and not offset_ranges.contains(bounds, letter.offset):
-                is_apart = first and not offset_ranges.contains(bounds, first - 1)
-                if is_apart and len(bounds) >= room:
+                is_apart = first_offset and not offset_ranges.contains(bounds, first_offset - 1)
+                if is_apart and len(bounds) >= bound_count_limit:
                     refusal = self._too_many_ranges_error()
                     break
                 if request.redrive:
@@ -114,15 +124,15 @@ class DeadLetterResolver:
                         break
                     queue.admit(message, now)
                     queue.total_increments["redriven"] += 1
-                offset_ranges.add(bounds, first, end)
+                offset_ranges.add(bounds, first_offset, end_offset)
                 response.resolved += 1
             response.taken += 1
         if not response.taken:
             raise refusal
         queue.set_resolved_dead_letters(
-            at,
+            partition_id,
             ResolvedOffsets(
-                tuple(bounds), len(self._topic_access.recovery_cut_offsets.get(at, ()))
+                tuple(bounds), len(self._topic_access.recovery_cut_offsets.get(partition_id, ()))
             ),
         )
         return response
@@ -139,53 +149,61 @@ class DeadLetterResolver:
         return topic.topic_id, request.partition
 
     async def _read_dead_letters(
-        self, at: PartitionId, request: pb.ResolveDeadLettersRequest
+        self, partition_id: PartitionId, request: pb.ResolveDeadLettersRequest
     ) -> tuple[int, list[MessageRange | None]]:
         """Read the first dead letters that a request names, and describe each as a queue message.
 
         Return the partition's start offset and those messages, with None for each deleted dead letter.
         """
-        end = await self._topic_access.end_offset(at)
+        end_offset = await self._topic_access.end_offset(partition_id)
         for letter in request.letters:
-            check_range("offset", letter.offset, 0, end - 1)
+            check_range("offset", letter.offset, 0, end_offset - 1)
             check_range("others_before", letter.others_before, 0, letter.offset)
         messages: list[MessageRange | None] = []
-        start = loads = 0
-        for offset in (each.offset for each in request.letters):
-            if not loads or (offset >= start and not self._topic_access.cached_batch(at, offset)):
-                if (loads := loads + 1) > LOADS_MAX:
+        start_offset = load_count = 0
+        for offset in (letter.offset for letter in request.letters):
+            if not load_count or (
+                offset >= start_offset and not self._topic_access.cached_batch(partition_id, offset)
+            ):
+                if (load_count := load_count + 1) > LOADS_MAX:
                     break
-                start, _ = await self._topic_access.load(at, offset)
+                start_offset, _ = await self._topic_access.load(partition_id, offset)
             messages.append(
-                self._message_for_letter(at, offset, request) if offset >= start else None
+                self._message_for_letter(partition_id, offset, request)
+                if offset >= start_offset
+                else None
             )
-        return start, messages
+        return start_offset, messages
 
     def _message_for_letter(
-        self, at: PartitionId, offset: int, request: pb.ResolveDeadLettersRequest
+        self, partition_id: PartitionId, offset: int, request: pb.ResolveDeadLettersRequest
     ) -> MessageRange | None:
-        batch = self._topic_access.cached_batch(at, offset)
-        place = f"{at[1]}/{offset} of {request.topic}"
+        batch = self._topic_access.cached_batch(partition_id, offset)
+        record_label = f"{partition_id[1]}/{offset} of {request.topic}"
         records = batch.records if batch else ()
         if batch and not records and not batch.header.control:
             return None  # The dead letter has become a hole.
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _dead_letter_origin(record, request.queue)) is None:
-            raise _invalid_request_error(f"{place} is not a dead letter of queue {request.queue}")
+            raise _invalid_request_error(
+                f"{record_label} is not a dead letter of queue {request.queue}"
+            )
         # The queue's workers were checked only for permission to read the bound topics.
         if request.redrive and origin.topic not in self._dispatcher.topics:
             raise _invalid_request_error(
-                f"{place} came from topic {origin.topic!r}, which queue {request.queue} does not"
+                f"{record_label} came from topic {origin.topic!r}, which queue {request.queue} does not"
                 " read; bind that again, or purge its dead letters"
             )
-        return message_from_record(at, offset, origin.timestamp_ms, record, priority_of(record))
+        return message_from_record(
+            partition_id, offset, origin.timestamp_ms, record, priority_of(record)
+        )
 
     def _queue_full_error(self) -> StreamlogError:
-        why = (
+        error_message = (
             f"queue {self._dispatcher.head.name} has no room (max.open is {self._dispatcher.config.max_open});"
             " let workers take messages, then redrive the rest"
         )
-        return StreamlogError(Reason.OVERLOADED, why, retry_after_ms=200)
+        return StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=200)
 
     def _too_many_ranges_error(self) -> StreamlogError:
         return _invalid_request_error(
@@ -201,21 +219,27 @@ def original_record_of(
 
     For a redriven message, these are the values of the original record.
     """
-    resolved = queue.resolved.get(message.partition_id)
-    is_resolved = resolved is not None and offset_ranges.contains(resolved.bounds, message.offset)
+    resolved_offsets = queue.resolved.get(message.partition_id)
+    is_resolved = resolved_offsets is not None and offset_ranges.contains(
+        resolved_offsets.bounds, message.offset
+    )
     if not is_resolved or (origin := _dead_letter_origin(record, queue.head.name)) is None:
         return topic, message.partition, message.offset, record
-    original = Record(
+    original_record = Record(
         key=record.key if record.HasField("key") else None,
         value=record.value if record.HasField("value") else None,
-        headers=[each for each in record.headers if not each.name.startswith(DLQ_HEADER_PREFIX)],
+        headers=[
+            header for header in record.headers if not header.name.startswith(DLQ_HEADER_PREFIX)
+        ],
     )
-    return origin.topic, origin.partition, origin.offset, original
+    return origin.topic, origin.partition, origin.offset, original_record
 
 
 def _dead_letter_origin(record: Record, queue: str) -> DeadLetterOrigin | None:
-    return parse_dead_letter_origin(((each.name, each.value) for each in record.headers), queue)
+    return parse_dead_letter_origin(
+        ((header.name, header.value) for header in record.headers), queue
+    )
 
 
-def _invalid_request_error(why: str) -> StreamlogError:
-    return StreamlogError(Reason.INVALID_REQUEST, why)
+def _invalid_request_error(error_message: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, error_message)

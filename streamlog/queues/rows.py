@@ -24,43 +24,51 @@ STEP_MESSAGES: Final = 2_000
 
 
 def try_make_run(
-    at: PartitionId, offset: int, batch: DecodedBatch, records: Sequence[Record]
+    partition_id: PartitionId, offset: int, batch: DecodedBatch, records: Sequence[Record]
 ) -> MessageRange | None:
     """Return one `MessageRange` for these consecutive records, or None if they cannot share one.
 
     They cannot if one has an expiry time, or if their sizes or timestamps differ too much.
     """
-    largest = max(map(Record.ByteSize, records))
+    largest_record_bytes = max(map(Record.ByteSize, records))
     times_ms = batch.timestamps_ms(records)
     if (
-        largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN_BYTES
+        largest_record_bytes
+        > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN_BYTES
         or max(times_ms) - min(times_ms) > RUN_SPAN_MS
         or any(map(Record.HasField, records, repeat("expires_at_ms")))
     ):
         return None
-    return MessageRange(*at, offset, largest, 0, 0, times_ms[0], 0, len(records))
+    return MessageRange(
+        *partition_id, offset, largest_record_bytes, 0, 0, times_ms[0], 0, len(records)
+    )
 
 
 def append_or_merge_row(rows: list[MessageRange], row: MessageRange) -> None:
     """Append a range of messages to `rows`, or merge it into the last range if it continues that."""
-    if row.run and rows and (last := rows[-1]).run and last.offset + last.run == row.offset:
-        smaller, larger = sorted((last.size_bytes, row.size_bytes))
-        is_close = abs(row.timestamp_ms - last.timestamp_ms) <= RUN_SPAN_MS
-        if is_close and larger <= 2 * smaller + RUN_SIZE_MARGIN_BYTES:
-            rows[-1] = last._replace(size_bytes=larger, run=last.run + row.run)
+    if (
+        row.run
+        and rows
+        and (last_row := rows[-1]).run
+        and last_row.offset + last_row.run == row.offset
+    ):
+        smaller_bytes, larger_bytes = sorted((last_row.size_bytes, row.size_bytes))
+        is_close = abs(row.timestamp_ms - last_row.timestamp_ms) <= RUN_SPAN_MS
+        if is_close and larger_bytes <= 2 * smaller_bytes + RUN_SIZE_MARGIN_BYTES:
+            rows[-1] = last_row._replace(size_bytes=larger_bytes, run=last_row.run + row.run)
             return
     rows.append(row)
 
 
 def message_from_record(
-    at: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
+    partition_id: PartitionId, offset: int, timestamp_ms: int, record: Record, priority: int
 ) -> MessageRange:
     """Return the queue's description of one record, with its key's hash, priority and expiry.
 
     A collision of key hashes is harmless. It only makes two keys wait for each other.
     """
     return MessageRange(
-        *at,
+        *partition_id,
         offset,
         record.ByteSize(),
         key_hash_of(record),
@@ -83,10 +91,12 @@ def priority_of(record: Record) -> int:
     return 0
 
 
-def enumerate_records(parts: Sequence[ExistingRecords]) -> Iterator[tuple[int, tuple[Record, int]]]:
+def enumerate_records(
+    record_runs: Sequence[ExistingRecords],
+) -> Iterator[tuple[int, tuple[Record, int]]]:
     """Yield each existing record of a message range with its timestamp, and its index in the range."""
-    for skipped, records, timestamps_ms in parts:
-        yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
+    for first_index, records, timestamps_ms in record_runs:
+        yield from enumerate(zip(records, timestamps_ms, strict=True), first_index)
 
 
 def drop_messages_missing_records(
@@ -108,7 +118,7 @@ def drop_messages_missing_records(
 
 def messages_of_keys(
     topic_access: TopicAccess,
-    at: PartitionId,
+    partition_id: PartitionId,
     offsets: range,
     key_hashes: Container[int],
     filters: Sequence[RecordFilter],
@@ -118,17 +128,24 @@ def messages_of_keys(
     Return the offset where the scan ended, and the messages found.
     """
     offset = offsets.start
-    found = list[MessageRange]()
-    while offset < offsets.stop and (batch := topic_access.cached_batch(at, offset)):
-        base = batch.header.base_offset
-        for each, record in enumerate(batch.records[offset - base : offsets.stop - base], offset):
+    messages = list[MessageRange]()
+    while offset < offsets.stop and (batch := topic_access.cached_batch(partition_id, offset)):
+        base_offset = batch.header.base_offset
+        for record_offset, record in enumerate(
+            batch.records[offset - base_offset : offsets.stop - base_offset], offset
+        ):
             if key_hash_of(record) in key_hashes and (
-                not filters or any(passes_filter(one, record) for one in filters)
+                not filters
+                or any(passes_filter(record_filter, record) for record_filter in filters)
             ):
-                at_ms = batch.timestamp_ms(record)
-                found.append(message_from_record(at, each, at_ms, record, priority_of(record)))
+                timestamp_ms = batch.timestamp_ms(record)
+                messages.append(
+                    message_from_record(
+                        partition_id, record_offset, timestamp_ms, record, priority_of(record)
+                    )
+                )
         offset = min(offsets.stop, batch.header.end_offset)
-    return offset, found
+    return offset, messages
 
 
 async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> None:
@@ -137,25 +154,25 @@ async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> 
     This reads their records again. Raises StreamlogError.
     """
     rows = {}
-    left = STEP_MESSAGES
+    remaining_count = STEP_MESSAGES
     for id_ in queue.open_messages.runs:
         rows[id_] = queue.open_messages.messages[id_]
-        if (left := left - rows[id_].length) <= 0:
+        if (remaining_count := remaining_count - rows[id_].length) <= 0:
             break
-    found = await topic_access.read_records(list(rows.values()))
-    for (first, run), parts in zip(rows.items(), found, strict=True):
-        stored = dict(enumerate_records(parts))
+    records_per_range = await topic_access.read_records(list(rows.values()))
+    for (first_id, run), record_runs in zip(rows.items(), records_per_range, strict=True):
+        records_by_index = dict(enumerate_records(record_runs))
         for index in range(run.length):
-            id_ = first + index
-            if (row := queue.open_messages.row_of(id_)) is None or not queue.open_messages.messages[
-                row
-            ].run:
+            id_ = first_id + index
+            if (
+                row_id := queue.open_messages.row_of(id_)
+            ) is None or not queue.open_messages.messages[row_id].run:
                 continue
-            queue.open_messages.split_out_range(row, id_, 1)
+            queue.open_messages.split_out_range(row_id, id_, 1)
             message = queue.open_messages.messages[id_]._replace(run=0)
-            if index in stored:
-                record, at_ms = stored[index]
+            if index in records_by_index:
+                record, timestamp_ms = records_by_index[index]
                 message = message_from_record(
-                    run.partition_id, message.offset, at_ms, record, priority_of(record)
+                    run.partition_id, message.offset, timestamp_ms, record, priority_of(record)
                 )
             queue.open_messages.replace_with_message(id_, message)

@@ -156,35 +156,43 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         is_new = name == "CreateQueue" and not self._view.topic(queue)
         if is_new or name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
             self.check_unowned(queue)
-        to = await self._partition_of(queue)
+        coordinator_partition = await self._partition_of(queue)
         if name == "SeekQueue":
             require_cluster_version(self._view, "seeks of queues", VERSION_WITH_STREAMS)
-        known = self._topics_cache.get(queue, ()) if _METHODS[name].reads_topics else ()
-        topics = list(filter(call.permit.allows, known))
+        cached_topics = self._topics_cache.get(queue, ()) if _METHODS[name].reads_topics else ()
+        topics = list(filter(call.permit.allows, cached_topics))
         owner = owner_of(call)
         if owner is not None and not _METHODS[name].sets_definition:
             owner.ClearField("given_roles")  # A user can have hundreds.
         permissions: Sequence[Permission] = ()
         while True:
-            forwarded = Forwarded(request=data, topics=topics, owner=owner, permissions=permissions)
+            forwarded_request = Forwarded(
+                request=data, topics=topics, owner=owner, permissions=permissions
+            )
             try:
-                answer = await self._call_coordinator(to, name, forwarded, ForwardedAnswer)
+                answer = await self._call_coordinator(
+                    coordinator_partition, name, forwarded_request, ForwardedAnswer
+                )
             except StreamlogError as error:
                 raise _with_queue_name(queue, error) from None
             if answer.permissions and isinstance(call.permit, UserPermit):
-                for needed in (permissions := answer.permissions):
-                    right = RequiredPermission(ResourceType.TOPIC, Operation(needed.operation))
-                    call.permit.check(right, [needed.topic])
+                for permission in (permissions := answer.permissions):
+                    required_permission = RequiredPermission(
+                        ResourceType.TOPIC, Operation(permission.operation)
+                    )
+                    call.permit.check(required_permission, [permission.topic])
                 continue
             topics = list(answer.topics or topics)
             try:  # A permission may have been revoked during a long poll.
-                for each in topics:
-                    call.permit.require(each)
+                for topic in topics:
+                    call.permit.require(topic)
                 if name == "Receive" and isinstance(call.permit, UserPermit):
                     call.permit.recheck_permissions()
             except StreamlogError:
                 if name == "Receive":
-                    await self._release_messages(to, queue, topics, answer.response)
+                    await self._release_messages(
+                        coordinator_partition, queue, topics, answer.response
+                    )
                 raise
             if not answer.topics:
                 if name == "DescribeQueue" and not may_alter_queue(self._view, call, queue):
@@ -195,31 +203,45 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             self._topics_cache[queue] = topics
 
     async def _release_messages(
-        self, to: PartitionId, queue: str, topics: list[str], sent: bytes
+        self,
+        coordinator_partition: PartitionId,
+        queue: str,
+        topics: list[str],
+        serialized_response: bytes,
     ) -> None:
         """Requeue the messages of a Receive response whose caller has lost the permission to get them.
 
         They would otherwise stay leased until their leases time out.
         """
-        if receipts := [each.receipt for each in parse(pb.ReceiveResponse, sent).messages]:
-            how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
-            request = pb.SettleRequest(queue=queue, settlements=[how]).SerializeToString()
+        if receipts := [
+            message.receipt for message in parse(pb.ReceiveResponse, serialized_response).messages
+        ]:
+            settlement = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
+            request = pb.SettleRequest(queue=queue, settlements=[settlement]).SerializeToString()
             with suppress(StreamlogError):
-                forwarded = Forwarded(request=request, topics=topics)
-                await self._calls.call(to, "Settle", forwarded, ForwardedAnswer)
+                forwarded_request = Forwarded(request=request, topics=topics)
+                await self._calls.call(
+                    coordinator_partition, "Settle", forwarded_request, ForwardedAnswer
+                )
 
     async def _list_queues(self, call: IncomingCall, data: bytes) -> bytes:
         request = parse(pb.ListQueuesRequest, data)
         if self._view.state is not None and self._coordinators.topic.known_topic is None:
             return b""  # No queue exists yet, and listing must not create `__queues`.
         topic = await self._internal_topic()
-        found: list[pb.QueueDescription] = []
-        for number in range(len(topic.partitions)):
-            to = topic.topic_id, number
-            answer = await self._call_coordinator(to, "ListQueues", request, pb.ListQueuesResponse)
-            found += (each for each in answer.queues if call.permit.allows(each.name))
-        found.sort(key=lambda each: each.name)
-        return pb.ListQueuesResponse(queues=found).SerializeToString()
+        descriptions: list[pb.QueueDescription] = []
+        for partition_index in range(len(topic.partitions)):
+            coordinator_partition = topic.topic_id, partition_index
+            response = await self._call_coordinator(
+                coordinator_partition, "ListQueues", request, pb.ListQueuesResponse
+            )
+            descriptions += (
+                description
+                for description in response.queues
+                if call.permit.allows(description.name)
+            )
+        descriptions.sort(key=lambda description: description.name)
+        return pb.ListQueuesResponse(queues=descriptions).SerializeToString()
 
     # At the coordinator.
 
@@ -231,72 +253,82 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             data = b""
         if data is None:
             return
-        if not (first := parse(pb.ConsumeRequest, data)).HasField("start"):
-            why = f"the first request of Consume must have start, and come within {START_TIMEOUT_S:.0f} s"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        check_queue_name(name := first.start.queue)
+        if not (first_request := parse(pb.ConsumeRequest, data)).HasField("start"):
+            error_message = f"the first request of Consume must have start, and come within {START_TIMEOUT_S:.0f} s"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+        check_queue_name(name := first_request.start.queue)
         await self._internal_topic()
         routing = self._routing.for_listener(stream.call.listener)
         try:
-            queue = await routing.call(name, lambda at: at.running_queue(name))
+            queue = await routing.call(name, lambda coordinator: coordinator.running_queue(name))
         except StreamlogError as error:
             raise _with_queue_name(name, error) from None
         consumer_id = self._random.getrandbits(53) or 1
-        await ConsumeStreamServer(queue.workers, stream, first.start, consumer_id).serve(first)
+        await ConsumeStreamServer(queue.workers, stream, first_request.start, consumer_id).serve(
+            first_request
+        )
 
     async def _answer_forwarded(
-        self, method: _QueueMethod, at: LocalPartition, forwarded: Forwarded
+        self, method: _QueueMethod, local_partition: LocalPartition, forwarded_request: Forwarded
     ) -> ForwardedAnswer:
-        request: Any = parse(method.request, forwarded.request)
-        coordinator = self._local_coordinator(at)
+        request: Any = parse(method.request, forwarded_request.request)
+        coordinator = self._local_coordinator(local_partition)
         response: Message
         if method.answer is None:
-            if unchecked := self._unchecked_permissions(
-                validated_definition(request.definition), forwarded
+            if unchecked_permissions := self._unchecked_permissions(
+                validated_definition(request.definition), forwarded_request
             ):
-                return ForwardedAnswer(permissions=unchecked)
-            response = await coordinator.create(request, forwarded.owner)
+                return ForwardedAnswer(permissions=unchecked_permissions)
+            response = await coordinator.create(request, forwarded_request.owner)
         else:
             queue = await coordinator.running_queue(request.queue)
-            if method.reads_topics and queue.topics != list(forwarded.topics):
+            if method.reads_topics and queue.topics != list(forwarded_request.topics):
                 return ForwardedAnswer(topics=queue.topics)
             if method.sets_definition and (
-                unchecked := self._unchecked_permissions(
-                    altered_definition(queue.definition, request), forwarded
+                unchecked_permissions := self._unchecked_permissions(
+                    altered_definition(queue.definition, request), forwarded_request
                 )
             ):
-                return ForwardedAnswer(permissions=unchecked)
-            response = await method.answer(queue, request, forwarded.owner)
+                return ForwardedAnswer(permissions=unchecked_permissions)
+            response = await method.answer(queue, request, forwarded_request.owner)
         if isinstance(response, pb.DescribeQueueResponse):
             response.queue.status.coordinator = self._node_id
         return ForwardedAnswer(response=response.SerializeToString(deterministic=True))
 
     def _unchecked_permissions(
-        self, definition: pb.QueueDefinition, forwarded: Forwarded
+        self, definition: pb.QueueDefinition, forwarded_request: Forwarded
     ) -> list[Permission]:
         """Return the topic permissions that the forwarding node has yet to check for a definition."""
         if HOLD_RETENTION in definition.settings:
             require_cluster_version(
                 self._view, f"queues with {HOLD_RETENTION}", VERSION_WITH_RETENTION_HOLDS
             )
-        needed = required_permissions(definition)
-        return needed if forwarded.owner.user and needed != list(forwarded.permissions) else []
+        permissions = required_permissions(definition)
+        return (
+            permissions
+            if forwarded_request.owner.user and permissions != list(forwarded_request.permissions)
+            else []
+        )
 
-    async def _answer_retention_holds(self, at: LocalPartition, _: HoldsRequest) -> Message:
-        return await self._local_coordinator(at).read(partial(retention_holds_of, view=self._view))
+    async def _answer_retention_holds(
+        self, local_partition: LocalPartition, _: HoldsRequest
+    ) -> Message:
+        return await self._local_coordinator(local_partition).read(
+            partial(retention_holds_of, view=self._view)
+        )
 
     async def _answer_list_queues(
-        self, at: LocalPartition, request: pb.ListQueuesRequest
+        self, local_partition: LocalPartition, request: pb.ListQueuesRequest
     ) -> Message:
-        coordinator = self._local_coordinator(at)
+        coordinator = self._local_coordinator(local_partition)
         response = pb.ListQueuesResponse()
-        for number, name in enumerate(await coordinator.read(sorted), start=1):
-            if number % LISTED_AT_ONCE == 0:
+        for scanned_count, name in enumerate(await coordinator.read(sorted), start=1):
+            if scanned_count % LISTED_AT_ONCE == 0:
                 await asyncio.sleep(0)
             if name.startswith(request.prefix) and name in coordinator.state:
                 queue = await coordinator.running_queue(name)
                 description = queue.description()
-                bindings = [pb.Binding(topic=each) for each in queue.topics]
+                bindings = [pb.Binding(topic=topic) for topic in queue.topics]
                 description.definition.CopyFrom(pb.QueueDefinition(bindings=bindings))
                 description.status.coordinator = self._node_id
                 response.queues.append(description)
@@ -305,12 +337,16 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
 
 def _with_queue_name(queue: str, error: StreamlogError) -> StreamlogError:
     """Name the queue in an error about leadership, because its user knows no Raft groups."""
-    values = error.metadata
-    if error.reason is Reason.NOT_LEADER and "leader_address" in values:
-        node = f"node {values['leader_node_id']} at {values['leader_address']}"
-        why = f"{node} coordinates queue {queue}"
+    error_metadata = error.metadata
+    if error.reason is Reason.NOT_LEADER and "leader_address" in error_metadata:
+        leader_label = (
+            f"node {error_metadata['leader_node_id']} at {error_metadata['leader_address']}"
+        )
+        error_message = f"{leader_label} coordinates queue {queue}"
     elif error.reason in _LEADERSHIP_REASONS and f"queue {queue}" not in error.message:
-        why = f"queue {queue} is unavailable for now: {error.message}"
+        error_message = f"queue {queue} is unavailable for now: {error.message}"
     else:
         return error
-    return StreamlogError(error.reason, why, values, retry_after_ms=error.retry_after_ms)
+    return StreamlogError(
+        error.reason, error_message, error_metadata, retry_after_ms=error.retry_after_ms
+    )

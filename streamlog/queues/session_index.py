@@ -78,13 +78,17 @@ class SessionIndex:
 
     def leased_receipts(self, session: str) -> list[bytes]:
         """Return the receipts of a session's leased messages."""
-        held = self._dispatcher.open_messages
-        found = list[bytes]()
-        for id_ in line.leased if (line := self._by_session.get(session)) else ():
-            if (row := held.row_of(id_)) is not None:
-                lease = held.delivery_of(row).lease
-                found += encode_receipts(self._dispatcher.head.queue_id, range(id_, id_ + 1), lease)
-        return found
+        open_messages = self._dispatcher.open_messages
+        receipts = list[bytes]()
+        for id_ in (
+            session_messages.leased if (session_messages := self._by_session.get(session)) else ()
+        ):
+            if (row_id := open_messages.row_of(id_)) is not None:
+                lease = open_messages.delivery_of(row_id).lease
+                receipts += encode_receipts(
+                    self._dispatcher.head.queue_id, range(id_, id_ + 1), lease
+                )
+        return receipts
 
     def set_lock(self, session: str, token: int) -> None:
         """Lock a message session for the receiver with this token, or unlock it if the token is 0."""
@@ -101,36 +105,42 @@ class SessionIndex:
 
     async def _index_next_messages(self, ids: range) -> int:
         """Read and index as many of the first of these messages as fit one step. Return how many."""
-        held = self._dispatcher.open_messages
-        if (row := held.row_of(ids.start)) is None:
+        open_messages = self._dispatcher.open_messages
+        if (row_id := open_messages.row_of(ids.start)) is None:
             return 1
-        whole = held.messages[row]
-        skipped = ids.start - row
-        fitting = max(1, RECEIVE_BYTES_MAX // max(1, whole.size_bytes))
-        count = min(len(ids), whole.length - skipped, fitting, STEP_MESSAGES)
-        (parts,) = await self._topic_access.read_records([whole.subrange(skipped, count)])
-        groups = {ids[index]: group_id(record) for index, (record, _) in enumerate_records(parts)}
+        message_range = open_messages.messages[row_id]
+        skipped_count = ids.start - row_id
+        fitting_count = max(1, RECEIVE_BYTES_MAX // max(1, message_range.size_bytes))
+        count = min(len(ids), message_range.length - skipped_count, fitting_count, STEP_MESSAGES)
+        (record_runs,) = await self._topic_access.read_records(
+            [message_range.subrange(skipped_count, count)]
+        )
+        groups_by_message_id = {
+            ids[index]: group_id(record) for index, (record, _) in enumerate_records(record_runs)
+        }
         for id_ in ids[:count]:
-            if id_ not in groups:  # The record was erased.
+            if id_ not in groups_by_message_id:  # The record was erased.
                 drop_messages_missing_records(
                     self._dispatcher, self._topic_access, range(id_, id_ + 1)
                 )
-            elif id_ not in self._session_of_id and (row := held.row_of(id_)) is not None:
-                session = session_of_group(groups[id_])
-                line = self._by_session.get(session) or _SessionMessages(session)
-                self._by_session[session] = self._session_of_id[id_] = line
-                line.open_count += 1
-                self._set_phase(id_, line, held.delivery_of(row).phase)
+            elif (
+                id_ not in self._session_of_id and (row_id := open_messages.row_of(id_)) is not None
+            ):
+                session = session_of_group(groups_by_message_id[id_])
+                session_messages = self._by_session.get(session) or _SessionMessages(session)
+                self._by_session[session] = self._session_of_id[id_] = session_messages
+                session_messages.open_count += 1
+                self._set_phase(id_, session_messages, open_messages.delivery_of(row_id).phase)
         await asyncio.sleep(0)
         return count
 
-    def _on_phase_change(self, ids: range, before: int | None, after: int | None) -> None:
-        if before is None:
+    def _on_phase_change(self, ids: range, old_phase: int | None, new_phase: int | None) -> None:
+        if old_phase is None:
             self._unindexed_ids.append(ids)
         else:
             for id_ in filter(self._session_of_id.__contains__, ids):
-                self._set_phase(id_, self._session_of_id[id_], after)
-        if after == READY:
+                self._set_phase(id_, self._session_of_id[id_], new_phase)
+        if new_phase == READY:
             self._wake()
 
     def _set_phase(self, id_: int, line: _SessionMessages, phase: int | None) -> None:

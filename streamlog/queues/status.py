@@ -45,14 +45,18 @@ class QueueStatusReporter:
     def description(self, now: ClockReading, waiting_receivers: int) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
         queue = self._dispatcher
-        first = queue.open_messages.messages.get(min(queue.open_messages.messages, default=0))
+        oldest_message = queue.open_messages.messages.get(
+            min(queue.open_messages.messages, default=0)
+        )
         status = pb.QueueStatus(
             ready=queue.open_messages.counts[READY],
             leased=queue.open_messages.counts[LEASED],
             delayed=queue.open_messages.counts[DELAYED],
             dead=self._dead_letters.waiting_count,
             unread=self._intake.unread_count(),
-            oldest_age_ms=max(0, now.wall_ms - first.timestamp_ms) if first else 0,
+            oldest_age_ms=max(0, now.wall_ms - oldest_message.timestamp_ms)
+            if oldest_message
+            else 0,
             waiting_receivers=waiting_receivers,
             paused=queue.throttle.why_paused(now.monotonic_ms),
             totals=queue.totals(),
@@ -72,8 +76,10 @@ class QueueStatusReporter:
         )
 
     def _may_skip_offsets(self) -> bool:
-        filters = (each.filter.ByteSize() for each in self._dispatcher.definition.bindings)
-        return any(filters) or self._is_compacted() or self._intake.has_holes()
+        filter_sizes = (
+            binding.filter.ByteSize() for binding in self._dispatcher.definition.bindings
+        )
+        return any(filter_sizes) or self._is_compacted() or self._intake.has_holes()
 
     def _is_compacted(self) -> bool:
         topics = filter(None, map(self._view.topic, self._dispatcher.topics))
@@ -106,10 +112,10 @@ class QueueStatusReporter:
 
     def _describe_stuck_key(self) -> str:
         """Describe a message that keeps failing while later messages of its key are postponed, if any."""
-        held = self._dispatcher.open_messages
-        for id_ in (*held.by_phase[DELAYED], *held.by_phase[LEASED]):
-            message = held.messages[id_]
-            attempts = held.delivery_of(id_).attempts
+        open_messages = self._dispatcher.open_messages
+        for id_ in (*open_messages.by_phase[DELAYED], *open_messages.by_phase[LEASED]):
+            message = open_messages.messages[id_]
+            attempts = open_messages.delivery_of(id_).attempts
             key = message.partition_id, message.key_hash
             is_crowded = self._dispatcher.postponed.first_postponed_offset(key) is not None
             topic = self._view.topic_by_id(message.topic_id)
@@ -127,17 +133,19 @@ class QueueStatusReporter:
 
     def _why_full(self, status: pb.QueueStatus) -> str:
         queue = self._dispatcher
-        limit = f"max.open ({self._dispatcher.config.max_open:,})"
+        limit_text = f"max.open ({self._dispatcher.config.max_open:,})"
         if queue.open_messages.limit < queue.config.max_open:
-            limit = f"its share of the node's memory ({queue.open_messages.limit:,} open messages)"
-        waiting = (
+            limit_text = (
+                f"its share of the node's memory ({queue.open_messages.limit:,} open messages)"
+            )
+        ready_phrase = (
             "behind an earlier message of their key" if queue.config.order == "key" else "ready"
         )
-        unread = f"{'up to ' if status.unread_is_upper_bound else ''}{status.unread:,}"
+        unread_text = f"{'up to ' if status.unread_is_upper_bound else ''}{status.unread:,}"
         return (
-            f"the queue has reached {limit}, so {unread} unread messages wait:"
+            f"the queue has reached {limit_text}, so {unread_text} unread messages wait:"
             f" {status.leased:,} are leased, {status.delayed:,} wait for a retry,"
-            f" {status.ready:,} are {waiting}, and {status.dead:,} are to become dead letters"
+            f" {status.ready:,} are {ready_phrase}, and {status.dead:,} are to become dead letters"
         )
 
     def _retention_used_percent(self, now: ClockReading) -> int:
@@ -148,21 +156,24 @@ class QueueStatusReporter:
         queue = self._dispatcher
         intake = self._intake
         percent = 0
-        as_of = queue.head.revision, queue.head.next_message_id, queue.open_messages.count
-        if self._oldest_cache_key != as_of:
+        cache_key = queue.head.revision, queue.head.next_message_id, queue.open_messages.count
+        if self._oldest_cache_key != cache_key:
             self._oldest_by_partition = oldest_by_partition(queue.open_messages.messages.values())
-            self._oldest_cache_key = as_of
-        for at in queue.cursors:
-            waiting = intake.next_unread_positions(at)
-            if message := self._oldest_by_partition.get(at):
-                waiting.append((message.offset, message.timestamp_ms))
-            if not waiting or (topic := self._view.topic_by_id(at[0])) is None:
+            self._oldest_cache_key = cache_key
+        for partition_id in queue.cursors:
+            unfinished_positions = intake.next_unread_positions(partition_id)
+            if message := self._oldest_by_partition.get(partition_id):
+                unfinished_positions.append((message.offset, message.timestamp_ms))
+            if (
+                not unfinished_positions
+                or (topic := self._view.topic_by_id(partition_id[0])) is None
+            ):
                 continue
-            offset, timestamp_ms = map(min, zip(*waiting, strict=True))
+            offset, timestamp_ms = map(min, zip(*unfinished_positions, strict=True))
             if topic.config.effective_retention_ms > 0:
                 age_ms = now.wall_ms - timestamp_ms
                 percent = max(percent, 100 * age_ms // topic.config.effective_retention_ms)
             if topic.config.effective_retention_bytes > 0:
-                size_bytes = intake.estimate_bytes_from(at, offset)
+                size_bytes = intake.estimate_bytes_from(partition_id, offset)
                 percent = max(percent, 100 * size_bytes // topic.config.effective_retention_bytes)
         return percent

@@ -84,8 +84,8 @@ class PartitionTails:
             return False
         if tail.index is None and reader.filters:
             tail.index = FilterIndex()
-            for each in tail.readers:
-                tail.index.add(each, ())
+            for existing_reader in tail.readers:
+                tail.index.add(existing_reader, ())
         tail.readers[reader] = None
         if tail.index is not None:
             tail.index.add(reader, reader.filters)

@@ -112,7 +112,7 @@ class DecodedBatch(NamedTuple):
     def timestamps_ms(self, records: Sequence[Record]) -> list[int]:
         """Return the timestamps of several of this batch's records."""
         first_ms = self.header.first_timestamp_ms
-        stated_ms = [first_ms + each.timestamp_delta_ms for each in records]
+        stated_ms = [first_ms + record.timestamp_delta_ms for record in records]
         if self.header.has_append_time or max(map(abs, stated_ms)) > TIMESTAMP_MS_MAX:
             return list(map(self.timestamp_ms, records))
         return stated_ms
@@ -173,11 +173,13 @@ class TopicAccess:
             state and topic_id < state.next_topic_id and not self.view.topic_by_id(topic_id)
         )
 
-    async def check_schemas(self, topic: Topic, records: Sequence[Record], which: str) -> None:
-        """Raise StreamlogError if a record fails its topic's schemas. `which` names it in the error."""
+    async def check_schemas(
+        self, topic: Topic, records: Sequence[Record], record_label: str
+    ) -> None:
+        """Raise StreamlogError if a record fails its topic's schemas. `record_label` names it in the error."""
         if topic.config.validates_schemas:
             refusals = await self._data_plane.appender.schemas.find_invalid_records(
-                topic, records, which
+                topic, records, record_label
             )
             if refusals:
                 raise refusals[min(refusals)]
@@ -195,17 +197,19 @@ class TopicAccess:
 
     def evict(self, partition: PartitionId) -> None:
         """Remove the partition's batches from the cache."""
-        for place in list(self._cache_keys.irange((*partition, 0), (*partition, 1 << 64))):
-            self._evict(place)
+        for cache_key in list(self._cache_keys.irange((*partition, 0), (*partition, 1 << 64))):
+            self._evict(cache_key)
 
     def evict_topic(self, topic_id: int) -> None:
         """Remove a topic's batches from the cache, and make reads in progress repeat themselves."""
         self._eviction_counts = {
-            t: n for t, n in self._eviction_counts.items() if not self.is_deleted(t)
+            other_topic_id: eviction_count
+            for other_topic_id, eviction_count in self._eviction_counts.items()
+            if not self.is_deleted(other_topic_id)
         }
         self._eviction_counts[topic_id] = self._eviction_counts.get(topic_id, 0) + 1
-        for place in list(self._cache_keys.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
-            self._evict(place)
+        for cache_key in list(self._cache_keys.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
+            self._evict(cache_key)
 
     def _clear_cache(self) -> None:
         self._cache_timer = None
@@ -221,9 +225,9 @@ class TopicAccess:
     def cached_whole_batch(self, partition: PartitionId, offset: int) -> DecodedBatch | None:
         """Return the cached batch that contains the offset, with its holes, if there is one."""
         index = self._cache_keys.bisect_right((*partition, offset))
-        if not index or (place := self._cache_keys[index - 1])[:2] != partition:
+        if not index or (cache_key := self._cache_keys[index - 1])[:2] != partition:
             return None
-        batch = self._cache[place]
+        batch = self._cache[cache_key]
         return batch if offset < batch.header.end_offset else None
 
     async def load(
@@ -235,12 +239,12 @@ class TopicAccess:
         returned bounds, `cached_batch` returns its batch until the caller next awaits.
         """
         recoveries_seen = self._recoveries_seen
-        evictions = self._eviction_counts.get(partition[0])
+        eviction_count = self._eviction_counts.get(partition[0])
         request = ReadRequest(offset=offset, known_start=known_start)
-        read = await self._read_from_leader(partition, request)
-        if evictions != self._eviction_counts.get(partition[0]):
+        response = await self._read_from_leader(partition, request)
+        if eviction_count != self._eviction_counts.get(partition[0]):
             # The response may be older than an erasure.
-            read = await self._read_from_leader(partition, request)
+            response = await self._read_from_leader(partition, request)
         if self._cache_timer is None:
             self._cache_timer = asyncio.get_running_loop().call_later(
                 CACHE_LIFETIME_S, self._clear_cache
@@ -249,68 +253,68 @@ class TopicAccess:
             raise leader_unavailable_error("a partition was recovered by force")
         while self._cached_bytes > CACHE_BYTES:
             self._evict(next(iter(self._cache)))
-        frames = read.frames
-        room = DECODED_BYTES_MAX
+        frames = response.frames
+        remaining_bytes = DECODED_BYTES_MAX
         for position, header in format_.iterate_frames(frames):
-            if (room := room - header.uncompressed_bytes) < 0 and position:
+            if (remaining_bytes := remaining_bytes - header.uncompressed_bytes) < 0 and position:
                 break
-            place = (*partition, header.base_offset)
-            is_changed = place in self._cache and self._cache[place].header != header
+            cache_key = (*partition, header.base_offset)
+            is_changed = cache_key in self._cache and self._cache[cache_key].header != header
             if is_changed or header.base_offset < offset:
                 self._evict_replaced(partition, header)
-            if place not in self._cache:
-                batch = self._cache[place] = self._decode_batch(
+            if cache_key not in self._cache:
+                batch = self._cache[cache_key] = self._decode_batch(
                     header, header.payload(frames, position)
                 )
-                self._cache_keys.add(place)
+                self._cache_keys.add(cache_key)
                 self._cached_bytes += batch.size_bytes
-        return read.start, read.end
+        return response.start, response.end
 
     async def read_records(self, messages: Sequence[MessageRange]) -> list[list[ExistingRecords]]:
         """Read the records of each message range. Deleted records and holes are left out."""
-        found: list[list[ExistingRecords]] = []
-        starts: dict[PartitionId, int] = {}
+        records_per_range: list[list[ExistingRecords]] = []
+        start_offsets: dict[PartitionId, int] = {}
         for message in messages:
             partition = message.topic_id, message.partition
             offset = message.offset
-            end = offset if self.is_deleted(message.topic_id) else offset + message.length
-            parts: list[ExistingRecords] = []
-            part_end = -1
-            while offset < end:
+            end_offset = offset if self.is_deleted(message.topic_id) else offset + message.length
+            record_runs: list[ExistingRecords] = []
+            run_end_offset = -1
+            while offset < end_offset:
                 batch = self.cached_batch(partition, offset)
-                if batch is None and offset >= starts.get(partition, 0):
-                    starts[partition], _ = await self.load(partition, offset)
+                if batch is None and offset >= start_offsets.get(partition, 0):
+                    start_offsets[partition], _ = await self.load(partition, offset)
                     batch = self.cached_batch(partition, offset)
-                if batch is None or offset < starts.get(partition, 0):
-                    offset = max(offset + 1, starts.get(partition, 0))
-                    parts = []
+                if batch is None or offset < start_offsets.get(partition, 0):
+                    offset = max(offset + 1, start_offsets.get(partition, 0))
+                    record_runs = []
                     continue
                 if not batch.records:
                     offset = batch.header.end_offset
                     continue
-                if offset != part_end:
-                    parts += [ExistingRecords(offset - message.offset, [], [])]
-                base = batch.header.base_offset
-                records = batch.records[offset - base : end - base]
-                parts[-1].records.extend(records)
-                parts[-1].timestamps_ms.extend(batch.timestamps_ms(records))
-                offset = part_end = offset + len(records)
-            if parts and not message.run:  # A redriven message keeps its first timestamp.
-                parts[0].timestamps_ms[0] = message.timestamp_ms
-            found.append(parts)
-        return found
+                if offset != run_end_offset:
+                    record_runs += [ExistingRecords(offset - message.offset, [], [])]
+                base_offset = batch.header.base_offset
+                records = batch.records[offset - base_offset : end_offset - base_offset]
+                record_runs[-1].records.extend(records)
+                record_runs[-1].timestamps_ms.extend(batch.timestamps_ms(records))
+                offset = run_end_offset = offset + len(records)
+            if record_runs and not message.run:  # A redriven message keeps its first timestamp.
+                record_runs[0].timestamps_ms[0] = message.timestamp_ms
+            records_per_range.append(record_runs)
+        return records_per_range
 
-    async def next_fenced_append(self, before: Outbox, to: PartitionId) -> Outbox:
+    async def next_fenced_append(self, previous_append: Outbox, destination: PartitionId) -> Outbox:
         """Return a new producer id and epoch, by which a partition recognizes a retry of the next batch.
 
         Commit the result before calling `append`, and only after the previous batch is stored. Only
         the process that allocated a producer id increments its epoch, because a forced recovery can
-        revert `before` to an epoch that was already used.
+        revert `previous_append` to an epoch that was already used.
         """
-        producer_id = before.producer_id
-        epoch = before.epoch + 1
+        producer_id = previous_append.producer_id
+        epoch = previous_append.epoch + 1
         if (
-            self._last_epoch_by_producer.pop(producer_id, None) != before.epoch
+            self._last_epoch_by_producer.pop(producer_id, None) != previous_append.epoch
             or epoch > SEQUENCE_MAX
         ):
             producer_id = await self._cluster.allocate_producer_id()
@@ -318,7 +322,9 @@ class TopicAccess:
         if len(self._last_epoch_by_producer) >= FENCED_PRODUCERS_MAX:
             del self._last_epoch_by_producer[next(iter(self._last_epoch_by_producer))]
         self._last_epoch_by_producer[producer_id] = epoch
-        return Outbox(topic_id=to[0], partition=to[1], producer_id=producer_id, epoch=epoch)
+        return Outbox(
+            topic_id=destination[0], partition=destination[1], producer_id=producer_id, epoch=epoch
+        )
 
     async def append(self, fenced_append: Outbox, records: Sequence[Record]) -> int:
         """Append records under a producer epoch that deduplicates retries, and return the end offset.
@@ -334,30 +340,32 @@ class TopicAccess:
             await self.send_append((fenced_append.topic_id, fenced_append.partition), request)
         ).end
 
-    async def send_append(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+    async def send_append(self, destination: PartitionId, request: AppendRequest) -> AppendResponse:
         """Send an append request to a partition's leader, which stores a repeated batch only once.
 
         The call may modify the request's records.
         """
-        return await self._calls.call(to, "Append", request, AppendResponse)
+        return await self._calls.call(destination, "Append", request, AppendResponse)
 
-    async def append_with_offset(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+    async def append_with_offset(
+        self, destination: PartitionId, request: AppendRequest
+    ) -> AppendResponse:
         """Append a batch like `send_append`, and make sure that the response has its offset and time.
 
         Raise a retriable error if the leader does not know them.
         """
-        if not (stored := await self.send_append(to, request)).HasField("base_offset"):
+        if not (response := await self.send_append(destination, request)).HasField("base_offset"):
             raise leader_unavailable_error("the partition's leader is changing")
-        return stored
+        return response
 
     async def trim(self, partition: PartitionId, before: int) -> None:
         """Delete the partition's records below an offset, once no running backup needs them."""
         await self.trim_holds.wait()
         await self.trim_now(partition, before)
 
-    async def trim_now(self, partition: PartitionId, before: int) -> None:
+    async def trim_now(self, partition: PartitionId, before_offset: int) -> None:
         """Delete the partition's records below an offset, without waiting for backups."""
-        await self._calls.call(partition, "Trim", TrimRequest(before=before), ReadResponse)
+        await self._calls.call(partition, "Trim", TrimRequest(before=before_offset), ReadResponse)
 
     async def _read_from_leader(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
         request.recovery_epoch = len(self.recovery_cut_offsets.get(partition, ()))
@@ -382,15 +390,15 @@ class TopicAccess:
 
         A lookup by offset would otherwise find them instead of the new batch.
         """
-        first = (*partition, header.base_offset)
-        last = (*partition, header.end_offset - 1)
-        for place in list(self._cache_keys.irange(first, last)):
-            if self._cache[place].header != header:
-                self._evict(place)
+        first_key = (*partition, header.base_offset)
+        last_key = (*partition, header.end_offset - 1)
+        for cache_key in list(self._cache_keys.irange(first_key, last_key)):
+            if self._cache[cache_key].header != header:
+                self._evict(cache_key)
 
-    def _evict(self, place: tuple[int, int, int]) -> None:
-        self._cache_keys.remove(place)
-        self._cached_bytes -= self._cache.pop(place).size_bytes
+    def _evict(self, cache_key: tuple[int, int, int]) -> None:
+        self._cache_keys.remove(cache_key)
+        self._cached_bytes -= self._cache.pop(cache_key).size_bytes
 
     def _decode_batch(self, header: format_.BatchHeader, payload: bytes) -> DecodedBatch:
         if header.control:
@@ -406,9 +414,9 @@ class TopicAccess:
     async def _serve_read(self, partition: LocalPartition, request: ReadRequest) -> ReadResponse:
         epoch = recovery_epoch_of(partition.group.term)
         if request.HasField("timestamp_ms"):
-            found, _ = await partition.offset_for_timestamp(request.timestamp_ms)
-            response = _read_response(partition, max(found, partition.readable_end))
-            response.offset_at_time = found
+            offset_at_time, _ = await partition.offset_for_timestamp(request.timestamp_ms)
+            response = _read_response(partition, max(offset_at_time, partition.readable_end))
+            response.offset_at_time = offset_at_time
             return response
         if not request.HasField("offset") or request.recovery_epoch != epoch:
             end = await partition.last_offset()
@@ -428,10 +436,14 @@ class TopicAccess:
         conversions = self._data_plane.conversions
         await budget.take(READ_BYTES)
         try:
-            stored = partition.read_nowait(offset, READ_BYTES)
-            stored = stored or await partition.read(offset, READ_BYTES)
-            version = format_.FORMAT_VERSION
-            return b"".join(await conversions.frames_in_format(version, stored, offset, READ_BYTES))
+            stored_frames = partition.read_nowait(offset, READ_BYTES)
+            stored_frames = stored_frames or await partition.read(offset, READ_BYTES)
+            format_version = format_.FORMAT_VERSION
+            return b"".join(
+                await conversions.frames_in_format(
+                    format_version, stored_frames, offset, READ_BYTES
+                )
+            )
         finally:
             budget.give_back(READ_BYTES)
 
@@ -461,9 +473,12 @@ def _describe_last_batch(partition: LocalPartition, request: AppendRequest) -> A
     response = AppendResponse(start=partition.start, end=partition.readable_end)
     producer = partition.log.segment_log.state.producer(request.producer_id)
     if producer is not None and producer.epoch == request.epoch:
-        stored = producer.batches[-1]
-        response.base_offset, response.timestamp_ms = stored.base_offset, stored.max_timestamp_ms
-        response.record_count = stored.last_offset + 1 - stored.base_offset
+        last_batch = producer.batches[-1]
+        response.base_offset, response.timestamp_ms = (
+            last_batch.base_offset,
+            last_batch.max_timestamp_ms,
+        )
+        response.record_count = last_batch.last_offset + 1 - last_batch.base_offset
     return response
 
 
@@ -478,8 +493,8 @@ async def _describe_earlier_attempt(
     if not partition.log.segment_log.state.exact:
         raise leader_unavailable_error("the partition's leader is still finding its producers")
     response = _describe_last_batch(partition, request)
-    if committed := partition.when_position_committed(partition.log.end.end):
-        await committed
+    if commit_future := partition.when_position_committed(partition.log.end.end):
+        await commit_future
     response.end = await partition.last_offset()
     return response
 
@@ -498,25 +513,34 @@ def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) ->
     each term that the Raft log remembers. The history of a cleaned partition begins before them, at
     `start`, and a cut may lie anywhere in it.
     """
-    cuts = []
+    cut_offsets = []
     for epoch in range(epochs):
-        later = [first for term, first in terms if recovery_epoch_of(term) > epoch]
-        cuts.append(later[0] if 0 < len(later) < len(terms) else min([start, *later[:1]]))
-    return cuts
+        later_term_offsets = [
+            first_offset for term, first_offset in terms if recovery_epoch_of(term) > epoch
+        ]
+        cut_offsets.append(
+            later_term_offsets[0]
+            if 0 < len(later_term_offsets) < len(terms)
+            else min([start, *later_term_offsets[:1]])
+        )
+    return cut_offsets
 
 
 def _read_response(partition: LocalPartition, end: Offset, frames: bytes = b"") -> ReadResponse:
     log = partition.log
-    recoveries = list[int]()
-    if epochs := recovery_epoch_of(log.end.term):
-        terms = [(term, partition.creation.offset_at(first)) for term, first in log.terms]
-        recoveries = recovery_cuts(terms, epochs, partition.start)
+    cut_offsets = list[int]()
+    if recovery_count := recovery_epoch_of(log.end.term):
+        terms = [
+            (term, partition.creation.offset_at(first_position))
+            for term, first_position in log.terms
+        ]
+        cut_offsets = recovery_cuts(terms, recovery_count, partition.start)
     size_bytes = 0 if frames else log.size_bytes + log.remote_bytes
     return ReadResponse(
         start=partition.start,
         end=end,
         frames=frames,
-        recoveries=recoveries,
+        recoveries=cut_offsets,
         size_bytes=size_bytes,
         has_holes=has_holes(partition.group),
         held_at=None if frames else partition.open_transaction_offset,
@@ -531,10 +555,12 @@ async def _wait_for_own_transactions(partition: LocalPartition, end: Offset) -> 
     """
 
     def is_free() -> bool:
-        held_at = partition.open_transaction_offset
-        oldest = partition.transactions.table().oldest
-        is_own = oldest is None or oldest.transactional_id.startswith(NODE_TRANSACTIONAL_ID_PREFIX)
-        return held_at is None or held_at >= end or not is_own
+        blocking_offset = partition.open_transaction_offset
+        oldest_transaction = partition.transactions.table().oldest
+        is_own = oldest_transaction is None or oldest_transaction.transactional_id.startswith(
+            NODE_TRANSACTIONAL_ID_PREFIX
+        )
+        return blocking_offset is None or blocking_offset >= end or not is_own
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OWN_TRANSACTION_WAIT_S):
@@ -559,17 +585,17 @@ async def _wait_until_readable(partition: LocalPartition, request: ReadRequest) 
 
 
 async def _wait_while_leading(partition: LocalPartition, is_met: Callable[[], bool]) -> None:
-    changed = Wakeup()
+    wakeup = Wakeup()
 
     def wake(_: LocalPartition) -> None:
-        changed.notify()
+        wakeup.notify()
 
     partition.watch(wake)
     try:
         while partition.is_leader:
             if is_met():
                 return
-            await changed.wait()
+            await wakeup.wait()
     finally:
         partition.unwatch(wake)
     raise leader_unavailable_error("the partition's leader is changing")

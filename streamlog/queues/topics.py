@@ -31,7 +31,10 @@ async def require_topics(view: ClusterView, names: Iterable[str]) -> None:
 
 async def partition_ends(topic_access: TopicAccess, names: Iterable[str]) -> dict[PartitionId, int]:
     """Return the end of each partition of the topics that exist. Raises StreamlogError."""
-    return {at: each.end for at, each in (await partition_bounds(topic_access, names)).items()}
+    return {
+        partition_id: bounds.end
+        for partition_id, bounds in (await partition_bounds(topic_access, names)).items()
+    }
 
 
 async def partition_bounds(
@@ -39,13 +42,17 @@ async def partition_bounds(
 ) -> dict[PartitionId, ReadResponse]:
     """Return the bounds of each partition of the topics that exist. Raises StreamlogError."""
     topics = filter(None, map(topic_access.view.topic, names))
-    partitions = [(each.topic_id, n) for each in topics for n in range(len(each.partitions))]
+    partitions = [
+        (topic.topic_id, index) for topic in topics for index in range(len(topic.partitions))
+    ]
     bounds: list[ReadResponse] = []
-    for first in range(0, len(partitions), CONCURRENT_PARTITIONS_MAX):
+    for first_index in range(0, len(partitions), CONCURRENT_PARTITIONS_MAX):
         bounds += await asyncio.gather(
             *(
-                topic_access.bounds(at, timestamp_ms)
-                for at in partitions[first : first + CONCURRENT_PARTITIONS_MAX]
+                topic_access.bounds(partition_id, timestamp_ms)
+                for partition_id in partitions[
+                    first_index : first_index + CONCURRENT_PARTITIONS_MAX
+                ]
             )
         )
     return dict(zip(partitions, bounds, strict=True))

@@ -25,25 +25,25 @@ class TrimHolds:
 
     def hold(self, hold_id: int) -> None:
         """Block trims under this hold id for HOLD_TIMEOUT_S, or renew such a hold."""
-        ended, expiry = self._holds.pop(hold_id, (asyncio.Event(), None))
-        if expiry is not None:
-            expiry.cancel()
+        release_event, expiry_timer = self._holds.pop(hold_id, (asyncio.Event(), None))
+        if expiry_timer is not None:
+            expiry_timer.cancel()
         if len(self._holds) >= HOLDS_MAX:
             self.release(next(iter(self._holds)))
-        expiry = asyncio.get_running_loop().call_later(HOLD_TIMEOUT_S, self.release, hold_id)
-        self._holds[hold_id] = ended, expiry
+        expiry_timer = asyncio.get_running_loop().call_later(HOLD_TIMEOUT_S, self.release, hold_id)
+        self._holds[hold_id] = release_event, expiry_timer
 
     def release(self, hold_id: int) -> None:
         """Stop blocking trims under this hold id. An unknown id is ignored."""
         if hold_id in self._holds:
-            ended, expiry = self._holds.pop(hold_id)
-            expiry.cancel()
-            ended.set()
+            release_event, expiry_timer = self._holds.pop(hold_id)
+            expiry_timer.cancel()
+            release_event.set()
 
     async def wait(self) -> None:
         """Wait until the holds that exist now have ended.
 
         Later holds are ignored, so that a series of backups cannot delay a trim forever.
         """
-        for ended, _ in list(self._holds.values()):
-            await ended.wait()
+        for release_event, _ in list(self._holds.values()):
+            await release_event.wait()

@@ -76,8 +76,10 @@ class PrefixTable(ConditionTable[bytes, Target]):
         decrement_count(self._lengths, len(operand))
 
     def find(self, values: Sequence[bytes]) -> Iterable[bytes]:
-        starts = (value[:n] for value in values for n in self._lengths if n <= len(value))
-        return filter(self.targets.__contains__, starts)
+        prefixes = (
+            value[:length] for value in values for length in self._lengths if length <= len(value)
+        )
+        return filter(self.targets.__contains__, prefixes)
 
 
 class NotEqualTable(EqualTable[Target]):
@@ -185,10 +187,10 @@ class OutsideRangeTable(ConditionTable[NumberBounds, Target]):
 
     def find(self, values: Sequence[bytes]) -> Iterable[NumberBounds]:
         for number in _numbers(values):
-            by_least = self._ranges.by_lower_bound
-            by_most = self._ranges.by_upper_bound
-            below = by_most[: bisect_left(by_most, number, key=_MOST)]
-            return below + by_least[bisect_right(by_least, number, key=_LEAST) :]
+            by_lower_bound = self._ranges.by_lower_bound
+            by_upper_bound = self._ranges.by_upper_bound
+            ranges_below = by_upper_bound[: bisect_left(by_upper_bound, number, key=_MOST)]
+            return ranges_below + by_lower_bound[bisect_right(by_lower_bound, number, key=_LEAST) :]
         return self.targets
 
 
@@ -219,6 +221,6 @@ def _enclosing_rank_block(bounds: NumberBounds) -> tuple[int, int]:
     A rank is the result of `_sortable_rank`. The block is given as the number of low bits that vary
     within it, and the high bits that all its ranks share.
     """
-    least, most = map(_sortable_rank, bounds)
-    bits = (least ^ most).bit_length()
-    return bits, least >> bits
+    lowest_rank, highest_rank = map(_sortable_rank, bounds)
+    varying_bit_count = (lowest_rank ^ highest_rank).bit_length()
+    return varying_bit_count, lowest_rank >> varying_bit_count

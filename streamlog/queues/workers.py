@@ -109,10 +109,12 @@ class QueueWorkers:
         `wake` is called if the queue stops running meanwhile.
         """
         if not (shares := self._receiver_limit).may_take(user):
-            name = self._dispatcher.head.name
-            why = f"{shares.used} receivers wait at queue {name}, and its limit is {shares.limit}"
+            queue_name = self._dispatcher.head.name
+            error_message = f"{shares.used} receivers wait at queue {queue_name}, and its limit is {shares.limit}"
             raise StreamlogError(
-                Reason.OVERLOADED, why + shares.describe_user_share(user), retry_after_ms=1_000
+                Reason.OVERLOADED,
+                error_message + shares.describe_user_share(user),
+                retry_after_ms=1_000,
             )
         self._attached_receivers[receiver] = wake
         try:
@@ -162,15 +164,19 @@ class QueueWorkers:
         """Return whether a receiver waits for messages."""
         return receiver in self.receivers.waiting
 
-    async def apply_settlements(self, requested: Sequence[pb.Settlement]) -> list[pb.SettleResult]:
+    async def apply_settlements(
+        self, requested_settlements: Sequence[pb.Settlement]
+    ) -> list[pb.SettleResult]:
         """Apply settlements, which the caller must then commit. A refused call changes nothing."""
-        settlements = checked_settlements(requested, self._dispatcher)
+        settlements = checked_settlements(requested_settlements, self._dispatcher)
         if self.inherited_leases.is_unresolved:
-            await self.inherited_leases.read_claimed_messages(leased for leased, _ in settlements)
+            await self.inherited_leases.read_claimed_messages(
+                leased_range for leased_range, _ in settlements
+            )
         results: list[pb.SettleResult] = []
         now = self.current_time()
-        for (ids, lease), how in settlements:
-            results += self._dispatcher.settle(ids, lease, how, now)
+        for (ids, lease), settlement in settlements:
+            results += self._dispatcher.settle(ids, lease, settlement, now)
         return results
 
     def start_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None] | None:
@@ -186,17 +192,17 @@ class QueueWorkers:
         proves that this coordinator knows of all earlier streams of the worker.
         """
         check_range("the number of held receipts", len(start.held_receipts), 0, limits.CREDIT_MAX)
-        held = decode_receipts(start.held_receipts[:], self._dispatcher.head.queue_id)
+        leased_ranges = decode_receipts(start.held_receipts[:], self._dispatcher.head.queue_id)
         if self.inherited_leases.is_unresolved:
-            await self.inherited_leases.read_claimed_messages(held)
+            await self.inherited_leases.read_claimed_messages(leased_ranges)
         results: list[pb.SettleResult] = []
-        lessee = consumer.lease_options(self._dispatcher)
+        lease_options = consumer.lease_options(self._dispatcher)
         now = self.current_time()
-        for ids, lease in held:
-            results += self._dispatcher.take_over_leases(ids, lease, lessee, now)
+        for ids, lease in leased_ranges:
+            results += self._dispatcher.take_over_leases(ids, lease, lease_options, now)
         self.inherited_leases.on_worker_reported(start.previous_consumer_id)
-        if previous := self._streams.get(start.previous_consumer_id):
-            previous.abandon()  # It may take this node a while to notice that a stream is dead.
+        if previous_stream := self._streams.get(start.previous_consumer_id):
+            previous_stream.abandon()  # It may take this node a while to notice that a stream is dead.
         self._streams[consumer.consumer_id] = consumer
         await self.commits.wait_for_commit()
         return results
@@ -210,10 +216,10 @@ class QueueWorkers:
         topics = self.topics
         wait_ms = request.wait_ms
         while True:
-            dropped = self.deliveries.dropped_count
+            earlier_dropped_count = self.deliveries.dropped_count
             response = await self._lease_once(request, user, topics, arrived_ms, wait_ms)
             # Messages whose records were removed must not make the queue look empty.
-            if response.messages or self.deliveries.dropped_count == dropped:
+            if response.messages or self.deliveries.dropped_count == earlier_dropped_count:
                 return response
             wait_ms = max(0, int(arrived_ms + request.wait_ms - self.current_time().monotonic_ms))
 
@@ -268,11 +274,18 @@ class QueueWorkers:
         if not request.partitions:
             return None
         if request.several_per_key:
-            why = "partitions and several_per_key cannot be used together"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        named = ((each.topic_id, n) for each in request.partitions for n in each.partitions)
+            error_message = "partitions and several_per_key cannot be used together"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+        requested_partitions = (
+            (topic.topic_id, partition_index)
+            for topic in request.partitions
+            for partition_index in topic.partitions
+        )
         return frozenset(
-            (*filter(self._dispatcher.cursors.__contains__, named), *self._dispatcher.resolved)
+            (
+                *filter(self._dispatcher.cursors.__contains__, requested_partitions),
+                *self._dispatcher.resolved,
+            )
         )
 
     async def settle(self, request: pb.SettleRequest) -> pb.SettleResponse:
@@ -281,13 +294,13 @@ class QueueWorkers:
         await self.commits.wait_for_commit()
         return pb.SettleResponse(results=results)
 
-    async def _read_until_deliverable(self, only: frozenset[PartitionId]) -> None:
+    async def _read_until_deliverable(self, partitions: frozenset[PartitionId]) -> None:
         """Read these partitions until one has a deliverable message, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 while not self._dispatcher.open_messages.has_deliverable(
-                    only
-                ) and await self._intake.read_from_partitions(only):
+                    partitions
+                ) and await self._intake.read_from_partitions(partitions):
                     await asyncio.sleep(0)
 
     # Methods for the queue's rounds.
@@ -319,23 +332,24 @@ class QueueWorkers:
 
     def needs_round(self) -> bool:
         """Return whether the queue's main loop has work that cannot wait for the next planned commit."""
-        held = self._dispatcher.open_messages
+        open_messages = self._dispatcher.open_messages
         return (
             (
-                held.has_deliverable()
+                open_messages.has_deliverable()
                 and (bool(self.receivers.waiting) or not self._wake_local_worker)
             )
             or self._intake.waits_for_room
-            or not self.commits.is_commit_planned_before(held.next_timer_ms())
+            or not self.commits.is_commit_planned_before(open_messages.next_timer_ms())
         )
 
     def streams_for_reservation(self) -> dict[int, int]:
         """Return the Consume streams that may get messages before a commit, with their lease lengths."""
         if not self._intake.cluster_supports_runs:
             return {}
-        named = islice(self._streams.values(), CONSUMERS_MAX)
+        streams = islice(self._streams.values(), CONSUMERS_MAX)
         return {
-            each.consumer_id: each.lease_options(self._dispatcher).stored_lease_ms for each in named
+            stream.consumer_id: stream.lease_options(self._dispatcher).stored_lease_ms
+            for stream in streams
         }
 
     def end(self) -> None:

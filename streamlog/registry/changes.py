@@ -31,26 +31,30 @@ async def register_schema(
     parser = context.parser
 
     async def attempt(state: RegistryState) -> object:
-        basis = decisions.collect_compatibility_inputs(state, subject, request.schema)
-        normalize = request.normalize or basis.config.normalize
-        content = await parser.canonical_content(basis.source, normalize=normalize)
-        live = [each for each in basis.versions if not each.deleted]
-        if found := await parser.find_version_with_content(
-            state, live, content, normalize=normalize
+        check_inputs = decisions.collect_compatibility_inputs(state, subject, request.schema)
+        normalize = request.normalize or check_inputs.config.normalize
+        content = await parser.canonical_content(check_inputs.source, normalize=normalize)
+        live_versions = [version for version in check_inputs.versions if not version.deleted]
+        if existing_version := await parser.find_version_with_content(
+            state, live_versions, content, normalize=normalize
         ):
-            return pb.RegisterSchemaResponse(version=found.to_proto())
+            return pb.RegisterSchemaResponse(version=existing_version.to_proto())
         decisions.check_subject_mode(state, subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
-        decisions.check_requested_version(request, basis)
-        level = basis.config.compatibility
-        stored = basis.source._replace(content=content)
-        if problems := await parser.compatibility_problems(state, level, stored, live):
+        decisions.check_requested_version(request, check_inputs)
+        level = check_inputs.config.compatibility
+        canonical_source = check_inputs.source._replace(content=content)
+        if problems := await parser.compatibility_problems(
+            state, level, canonical_source, live_versions
+        ):
             raise StreamlogError(
                 Reason.INCOMPATIBLE_SCHEMA,
                 f"the schema is incompatible with subject {subject!r}, whose compatibility level is"
                 f" {compatibility_level_name(level)}. {' '.join(problems)}",
                 {"subject": subject, "compatibility": compatibility_level_name(level)},
             )
-        command = partial(decisions.decide_registration, request, basis, content, context.user)
+        command = partial(
+            decisions.decide_registration, request, check_inputs, content, context.user
+        )
         return await context.required_leader.execute(command)
 
     return await _retry_if_registry_changed(context, subject, attempt)
@@ -60,22 +64,22 @@ async def import_schema(context: RegistryCallContext, request: pb.ImportSchemaRe
     """Add a version to a subject under a schema id that the caller chooses, as a migration does."""
     schema_id = request.schema_id
     parser = context.parser
-    for name, value, low in (("schema_id", schema_id, 1), ("version", request.version, 0)):
-        if not low <= value <= ID_AND_VERSION_MAX:
-            why = f"{name} is {value}; allowed are {low} to {ID_AND_VERSION_MAX:,}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+    for name, value, minimum in (("schema_id", schema_id, 1), ("version", request.version, 0)):
+        if not minimum <= value <= ID_AND_VERSION_MAX:
+            error_message = f"{name} is {value}; allowed are {minimum} to {ID_AND_VERSION_MAX:,}"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
     async def attempt(state: RegistryState) -> object:
-        basis = decisions.collect_compatibility_inputs(
+        check_inputs = decisions.collect_compatibility_inputs(
             state, request.subject, request.schema, imported_id=schema_id
         )
-        content = await parser.canonical_content(basis.source)
-        await check_parsable_by_all_nodes(context.view, parser, basis.source)
+        content = await parser.canonical_content(check_inputs.source)
+        await check_parsable_by_all_nodes(context.view, parser, check_inputs.source)
         if state.schemas.get(schema_id) and await parser.has_same_content(
             state, schema_id, content
         ):
             content = state.schema_content_by_id(schema_id)
-        command = partial(decisions.decide_import, request, basis, content, context.user)
+        command = partial(decisions.decide_import, request, check_inputs, content, context.user)
         return await context.required_leader.execute(command)
 
     return await _retry_if_registry_changed(context, request.subject, attempt)
@@ -123,5 +127,7 @@ async def _retry_if_registry_changed(
         for _ in range(CHECK_ATTEMPTS_MAX):
             with suppress(decisions.CompatibilityCheckOutdated):
                 return await attempt(await context.required_leader.current_state())
-    why = f"subject {subject!r} or a subject that the schema refers to keeps changing; try again"
-    raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
+    error_message = (
+        f"subject {subject!r} or a subject that the schema refers to keeps changing; try again"
+    )
+    raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=100)

@@ -68,7 +68,7 @@ class RegistryCoordinator(
         return SubjectLocks()
 
     def update_leader_state(
-        self, leading: SubjectLocks, records: Sequence[RegistryChange], state: RegistryState
+        self, subject_locks: SubjectLocks, records: Sequence[RegistryChange], state: RegistryState
     ) -> None:
         pass
 

@@ -66,7 +66,10 @@ def collect_compatibility_inputs(
         lookups.resolve_proposed_schema(state, schema, include_deleted=bool(imported_id)),
         state.effective_config(subject),
         versions,
-        [state.schemas.get(each) for each in (imported_id, *(v.schema_id for v in versions))],
+        [
+            state.schemas.get(schema_id)
+            for schema_id in (imported_id, *(version.schema_id for version in versions))
+        ],
     )
 
 
@@ -111,22 +114,26 @@ def decide_import(
     ):
         raise CompatibilityCheckOutdated
     entry = state.schemas.get(schema_id)
-    for each in inputs.versions if entry is not None and entry.content == content else ():
-        is_meant = (
-            each.number == request.version if request.version else each.deleted == request.deleted
+    for existing_version in (
+        inputs.versions if entry is not None and entry.content == content else ()
+    ):
+        is_requested_version = (
+            existing_version.number == request.version
+            if request.version
+            else existing_version.deleted == request.deleted
         )
-        if is_meant and each.schema_id == schema_id:
-            return CommandDecision((), pb.ImportSchemaResponse(version=each.to_proto()))
+        if is_requested_version and existing_version.schema_id == schema_id:
+            return CommandDecision((), pb.ImportSchemaResponse(version=existing_version.to_proto()))
     check_subject_mode(state, subject, "import a schema with its id", pb.SUBJECT_MODE_IMPORT)
     if entry is not None and entry.content != content:
         raise _conflict_error(f"the id {schema_id} belongs to another schema")
-    if (taken := state.versions.get((subject, request.version))) is not None:
+    if (conflicting_version := state.versions.get((subject, request.version))) is not None:
         raise _conflict_error(
-            f"version {taken.number} of subject {subject!r} has the id {taken.schema_id},"
+            f"version {conflicting_version.number} of subject {subject!r} has the id {conflicting_version.schema_id},"
             f" not {schema_id}"
         )
-    number = request.version or _next_version_number(inputs)
-    version = RegistryVersionEntry(subject, number, schema_id, request.deleted, user)
+    version_number = request.version or _next_version_number(inputs)
+    version = RegistryVersionEntry(subject, version_number, schema_id, request.deleted, user)
     response = pb.ImportSchemaResponse(version=version.to_proto(), created=True)
     return CommandDecision(_records_adding_version(state, inputs, version, content), response)
 
@@ -139,24 +146,28 @@ def decide_deletion(
     `may_see` says whether an error may name another subject to the caller.
     """
     subject = request.subject
-    to_delete = _versions_to_delete(state, request)
+    versions_to_delete = _versions_to_delete(state, request)
     check_subject_mode(state, subject, "delete", pb.SUBJECT_MODE_READWRITE, pb.SUBJECT_MODE_IMPORT)
-    _check_unreferenced(state, to_delete, may_see, permanent=request.permanent)
+    _check_unreferenced(state, versions_to_delete, may_see, permanent=request.permanent)
     if request.permanent:
-        records = [RegistryChange(version_removed=each.to_proto()) for each in to_delete]
-        gone = dict.fromkeys(to_delete)
+        records = [
+            RegistryChange(version_removed=version.to_proto()) for version in versions_to_delete
+        ]
+        removed_versions = dict.fromkeys(versions_to_delete)
         records += [
             RegistryChange(schema_removed=schema_id)
-            for schema_id in dict.fromkeys(each.schema_id for each in to_delete)
-            if all(use in gone for use in state.versions_with_schema(schema_id))
+            for schema_id in dict.fromkeys(version.schema_id for version in versions_to_delete)
+            if all(version in removed_versions for version in state.versions_with_schema(schema_id))
         ]
     else:
-        marked = (each._replace(deleted=True) for each in to_delete)
-        records = [RegistryChange(version_stored=each.to_stored()) for each in marked]
+        soft_deleted_versions = (version._replace(deleted=True) for version in versions_to_delete)
+        records = [
+            RegistryChange(version_stored=version.to_stored()) for version in soft_deleted_versions
+        ]
     if not request.HasField("version") and state.configs.get(subject) is not None:
         records.append(RegistryChange(config_stored=StoredConfig(subject=subject)))
-    numbers = [each.number for each in to_delete]
-    response = pb.DeleteSubjectVersionsResponse(versions=numbers)
+    version_numbers = [version.number for version in versions_to_delete]
+    response = pb.DeleteSubjectVersionsResponse(versions=version_numbers)
     return CommandDecision(() if request.validate_only else tuple(records), response)
 
 
@@ -165,77 +176,85 @@ def decide_config_change(
 ) -> CommandDecision[RegistryChange]:
     """Return the records that change a subject's settings, or the registry's default settings."""
     subject = request.subject
-    wanted = request.set
+    requested_config = request.set
     _check_settings(request)
-    previous = state.explicit_subject_config(subject)
-    own = state.explicit_subject_config(subject)
+    previous_config = state.explicit_subject_config(subject)
+    explicit_config = state.explicit_subject_config(subject)
     for name in request.unset:
-        own.ClearField(name)
-    own.MergeFrom(wanted)
-    stored = StoredConfig(subject=subject, config=own, user=user)
-    after = state._replace(configs=state.configs.with_item(stored))
-    effective = after.effective_config(subject)
-    response = pb.AlterSubjectConfigResponse(own=own, effective=effective)
-    if own == previous:
+        explicit_config.ClearField(name)
+    explicit_config.MergeFrom(requested_config)
+    stored_config = StoredConfig(subject=subject, config=explicit_config, user=user)
+    new_state = state._replace(configs=state.configs.with_item(stored_config))
+    effective_config = new_state.effective_config(subject)
+    response = pb.AlterSubjectConfigResponse(own=explicit_config, effective=effective_config)
+    if explicit_config == previous_config:
         return CommandDecision((), response)
-    if own.mode == previous.mode and effective.mode in _READ_ONLY_MODES:
+    if explicit_config.mode == previous_config.mode and effective_config.mode in _READ_ONLY_MODES:
         check_subject_mode(state, subject, "change settings", pb.SUBJECT_MODE_READWRITE)
-    if wanted.mode == pb.SUBJECT_MODE_IMPORT and not request.force:
+    if requested_config.mode == pb.SUBJECT_MODE_IMPORT and not request.force:
         _check_no_versions_before_import(state, subject)
-    if not previous.ByteSize() and subject != ALL_SUBJECTS:
+    if not previous_config.ByteSize() and subject != ALL_SUBJECTS:
         _check_size_limit(state, user, ENTRY_OVERHEAD_BYTES)
-    return CommandDecision((RegistryChange(config_stored=stored),), response)
+    return CommandDecision((RegistryChange(config_stored=stored_config),), response)
 
 
 def decide_restore(
-    piece: RegistrySnapshot, state: RegistryState
+    backup_part: RegistrySnapshot, state: RegistryState
 ) -> CommandDecision[RegistryChange]:
     """Return the records that add the missing schemas, versions and settings from part of a backup.
 
-    `piece` has at most one schema, with its versions. Subject modes such as READONLY are ignored. Raises
+    `backup_part` has at most one schema, with its versions. Subject modes such as READONLY are ignored. Raises
     StreamlogError if the piece contradicts what the registry has.
     """
-    entries = list(map(RegistrySchemaEntry.from_stored, piece.schemas))
-    versions = list(map(RegistryVersionEntry.from_stored, piece.versions))
-    used = list(dict.fromkeys(each.schema_id for each in versions))
-    if len(entries) > 1 or used != [each.schema_id for each in entries]:
+    entries = list(map(RegistrySchemaEntry.from_stored, backup_part.schemas))
+    versions = list(map(RegistryVersionEntry.from_stored, backup_part.versions))
+    used_schema_ids = list(dict.fromkeys(version.schema_id for version in versions))
+    if len(entries) > 1 or used_schema_ids != [entry.schema_id for entry in entries]:
         raise StreamlogError(
             Reason.INVALID_REQUEST, "a piece must have one schema and its versions"
         )
-    if conflict := describe_restore_conflict(piece, state):
+    if conflict := describe_restore_conflict(backup_part, state):
         raise StreamlogError(Reason.INVALID_REQUEST, conflict)
     records = []
     for entry in entries:
         if state.schemas.get(entry.schema_id) is None:
-            for each in entry.content.references:
-                lookups.version_of(state, each.subject, each.version, include_deleted=True)
+            for reference in entry.content.references:
+                lookups.version_of(
+                    state, reference.subject, reference.version, include_deleted=True
+                )
             _check_size_limit(
                 state, entry.user, entry.content.size_bytes() + ENTRY_OVERHEAD_BYTES * len(versions)
             )
             records.append(RegistryChange(schema_added=entry.to_stored()))
-    new = (each for each in versions if state.versions.get(each.key) is None)
-    records += (RegistryChange(version_stored=each.to_stored()) for each in new)
+    missing_versions = (version for version in versions if state.versions.get(version.key) is None)
+    records += (RegistryChange(version_stored=version.to_stored()) for version in missing_versions)
     records += (
-        RegistryChange(config_stored=each)
-        for each in piece.configs
-        if state.configs.get(each.subject) is None
+        RegistryChange(config_stored=config)
+        for config in backup_part.configs
+        if state.configs.get(config.subject) is None
     )
-    if (last := piece.last_schema_id) > max([state.last_schema_id, *used]):
+    if (last_schema_id := backup_part.last_schema_id) > max(
+        [state.last_schema_id, *used_schema_ids]
+    ):
         # Records may still name a deleted schema, so its id must not be given to another.
         records += (
-            RegistryChange(schema_added={"schema_id": last}),
-            RegistryChange(schema_removed=last),
+            RegistryChange(schema_added={"schema_id": last_schema_id}),
+            RegistryChange(schema_removed=last_schema_id),
         )
     return CommandDecision(tuple(records), None)
 
 
-def describe_restore_conflict(saved: RegistrySnapshot, state: RegistryState) -> str:
+def describe_restore_conflict(backup: RegistrySnapshot, state: RegistryState) -> str:
     """Return how a backup's schemas or versions contradict those in the registry, or "" if none do."""
-    for entry in map(RegistrySchemaEntry.from_stored, saved.schemas):
-        if (present := state.schemas.get(entry.schema_id)) and present.content != entry.content:
+    for entry in map(RegistrySchemaEntry.from_stored, backup.schemas):
+        if (
+            existing_schema := state.schemas.get(entry.schema_id)
+        ) and existing_schema.content != entry.content:
             return f"the registry has another schema with the id {entry.schema_id}"
-    for version in map(RegistryVersionEntry.from_stored, saved.versions):
-        if (known := state.versions.get(version.key)) and known.schema_id != version.schema_id:
+    for version in map(RegistryVersionEntry.from_stored, backup.versions):
+        if (
+            existing_version := state.versions.get(version.key)
+        ) and existing_version.schema_id != version.schema_id:
             return (
                 f"the registry has another version {version.number} of subject {version.subject!r}"
             )
@@ -255,21 +274,21 @@ def check_requested_version(
 
 
 def check_subject_mode(
-    state: RegistryState, subject: str, action: str, *allowed: pb.SubjectMode
+    state: RegistryState, subject: str, action: str, *allowed_modes: pb.SubjectMode
 ) -> None:
-    """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE or IMPORT, is `allowed`.
+    """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE or IMPORT, is `allowed_modes`.
 
     `action` names the refused action in the error message.
     """
-    if (mode := state.effective_config(subject).mode) not in allowed:
-        has = _mode_name(mode)
-        needs = _mode_name(allowed[0])
+    if (mode := state.effective_config(subject).mode) not in allowed_modes:
+        current_mode_name = _mode_name(mode)
+        required_mode_name = _mode_name(allowed_modes[0])
         is_own = subject != ALL_SUBJECTS and state.explicit_subject_config(subject).mode == mode
         raise StreamlogError(
             Reason.WRONG_SUBJECT_MODE,
-            f"{f'subject {subject!r}' if is_own else 'the registry'} is in the mode {has};"
-            f" to {action}, set the mode {needs} first",
-            {"subject": subject, "mode": has},
+            f"{f'subject {subject!r}' if is_own else 'the registry'} is in the mode {current_mode_name};"
+            f" to {action}, set the mode {required_mode_name} first",
+            {"subject": subject, "mode": current_mode_name},
         )
 
 
@@ -297,23 +316,23 @@ def _records_adding_version(
         raise _registry_full_error(
             f"an id or a version number would exceed {ID_AND_VERSION_MAX:,}, which is the limit"
         )
-    stored = RegistryChange(version_stored=version.to_stored())
+    version_change = RegistryChange(version_stored=version.to_stored())
     if state.schemas.get(version.schema_id) is not None:
         _check_size_limit(state, version.user, ENTRY_OVERHEAD_BYTES)
-        return (stored,)
+        return (version_change,)
     lookups.check_size(content.text)  # The canonical form may be longer than the request's.
     _check_size_limit(state, version.user, ENTRY_OVERHEAD_BYTES + content.size_bytes())
     entry = RegistrySchemaEntry(version.schema_id, content, version.user)
-    return RegistryChange(schema_added=entry.to_stored()), stored
+    return RegistryChange(schema_added=entry.to_stored()), version_change
 
 
 def _check_size_limit(state: RegistryState, user: str, size_bytes: int) -> None:
-    used = sum(state.bytes_by_user.values())
-    held = state.bytes_by_user.get(user, 0)
-    if size_bytes > shares.available_to_user(REGISTRY_BYTES_MAX, used, held):
+    used_bytes = sum(state.bytes_by_user.values())
+    user_bytes = state.bytes_by_user.get(user, 0)
+    if size_bytes > shares.available_to_user(REGISTRY_BYTES_MAX, used_bytes, user_bytes):
         raise _registry_full_error(
-            f"the registry holds {used:,} of {REGISTRY_BYTES_MAX:,} bytes, and has no room for"
-            f" {size_bytes:,} more{shares.describe_user_share(user, held)}; delete unused subjects permanently"
+            f"the registry holds {used_bytes:,} of {REGISTRY_BYTES_MAX:,} bytes, and has no room for"
+            f" {size_bytes:,} more{shares.describe_user_share(user, user_bytes)}; delete unused subjects permanently"
         )
 
 
@@ -321,29 +340,39 @@ def _versions_to_delete(
     state: RegistryState, request: pb.DeleteSubjectVersionsRequest
 ) -> list[RegistryVersionEntry]:
     subject = request.subject
-    what = f"subject {request.subject!r}"
+    target_label = f"subject {request.subject!r}"
     if request.HasField("version"):
-        hidden = request.permanent or request.version != lookups.LATEST_VERSION
-        named = [lookups.version_of(state, subject, request.version, include_deleted=hidden)]
-        what = f"version {named[0].number} of {what}"
+        should_include_deleted = request.permanent or request.version != lookups.LATEST_VERSION
+        requested_versions = [
+            lookups.version_of(
+                state, subject, request.version, include_deleted=should_include_deleted
+            )
+        ]
+        target_label = f"version {requested_versions[0].number} of {target_label}"
     else:
-        named = lookups.versions_of(state, subject, include_deleted=True)
-    version = str(named[0].number) if request.HasField("version") else ""
-    live = [each for each in named if not each.deleted]
-    if request.permanent and live:
-        why = f"{what} must be soft-deleted before it can be deleted permanently"
-        raise StreamlogError(Reason.NOT_SOFT_DELETED, why, {"subject": subject, "version": version})
-    if not request.permanent and not live:
-        why = f"{what} is already soft-deleted; to remove it, delete it permanently"
+        requested_versions = lookups.versions_of(state, subject, include_deleted=True)
+    version_text = str(requested_versions[0].number) if request.HasField("version") else ""
+    live_versions = [entry for entry in requested_versions if not entry.deleted]
+    if request.permanent and live_versions:
+        error_message = f"{target_label} must be soft-deleted before it can be deleted permanently"
         raise StreamlogError(
-            Reason.ALREADY_SOFT_DELETED, why, {"subject": subject, "version": version}
+            Reason.NOT_SOFT_DELETED, error_message, {"subject": subject, "version": version_text}
         )
-    return named if request.permanent else live
+    if not request.permanent and not live_versions:
+        error_message = (
+            f"{target_label} is already soft-deleted; to remove it, delete it permanently"
+        )
+        raise StreamlogError(
+            Reason.ALREADY_SOFT_DELETED,
+            error_message,
+            {"subject": subject, "version": version_text},
+        )
+    return requested_versions if request.permanent else live_versions
 
 
 def _check_unreferenced(
     state: RegistryState,
-    to_delete: list[RegistryVersionEntry],
+    versions_to_delete: list[RegistryVersionEntry],
     may_see: Callable[[str], bool],
     *,
     permanent: bool,
@@ -352,50 +381,57 @@ def _check_unreferenced(
 
     A soft-deleted version still decodes old records, so it prevents a permanent deletion.
     """
-    gone = dict.fromkeys(to_delete)
-    for version in to_delete:
-        users = [
-            use
+    deleted_versions = dict.fromkeys(versions_to_delete)
+    for version in versions_to_delete:
+        referring_versions = [
+            referrer
             for schema_id in state.referrers_of(version)
-            for use in state.versions_with_schema(schema_id)
-            if use not in gone and (permanent or not use.deleted)
+            for referrer in state.versions_with_schema(schema_id)
+            if referrer not in deleted_versions and (permanent or not referrer.deleted)
         ]
-        if not users:
+        if not referring_versions:
             continue
-        names = [
-            f"version {use.number} of subject {use.subject!r} (id {use.schema_id})"
-            if may_see(use.subject)
-            else f"a version that you may not describe (id {use.schema_id})"
-            for use in users[:_REFERRERS_NAMED_MAX]
+        referrer_labels = [
+            f"version {referrer.number} of subject {referrer.subject!r} (id {referrer.schema_id})"
+            if may_see(referrer.subject)
+            else f"a version that you may not describe (id {referrer.schema_id})"
+            for referrer in referring_versions[:_REFERRERS_NAMED_MAX]
         ]
-        more = f" and {len(users) - len(names):,} more" if len(users) > len(names) else ""
+        more_suffix = (
+            f" and {len(referring_versions) - len(referrer_labels):,} more"
+            if len(referring_versions) > len(referrer_labels)
+            else ""
+        )
         raise StreamlogError(
             Reason.SCHEMA_REFERENCED,
             f"other schemas refer to version {version.number} of subject {version.subject!r}; first"
-            f"{' permanently' if permanent else ''} delete {', '.join(names)}{more}",
-            {"schema_id": str(users[0].schema_id)},
+            f"{' permanently' if permanent else ''} delete {', '.join(referrer_labels)}{more_suffix}",
+            {"schema_id": str(referring_versions[0].schema_id)},
         )
 
 
 def _check_settings(request: pb.AlterSubjectConfigRequest) -> None:
-    for name, value, allowed in (
+    for name, value, allowed_values in (
         ("compatibility", request.set.compatibility, pb.CompatibilityLevel.values()),
         ("mode", request.set.mode, pb.SubjectMode.values()),
     ):
-        if value not in allowed:
-            why = f"{name} is {value}; allowed are 0 to {max(allowed)}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if value not in allowed_values:
+            error_message = f"{name} is {value}; allowed are 0 to {max(allowed_values)}"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     for name in request.unset:
         if name not in _SETTING_NAMES:
-            why = f"unset has {name[:50]!r}; allowed are {', '.join(_SETTING_NAMES)}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = f"unset has {name[:50]!r}; allowed are {', '.join(_SETTING_NAMES)}"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def _check_no_versions_before_import(state: RegistryState, subject: str) -> None:
     if state.effective_config(subject).mode == pb.SUBJECT_MODE_IMPORT:
         return
     is_all = subject == ALL_SUBJECTS
-    if any(not each.deleted for each in (state.versions if is_all else state.versions_of(subject))):
+    if any(
+        not version.deleted
+        for version in (state.versions if is_all else state.versions_of(subject))
+    ):
         raise StreamlogError(
             Reason.WRONG_SUBJECT_MODE,
             f"{'the registry' if is_all else f'subject {subject!r}'} already has versions, whose ids"
@@ -404,9 +440,11 @@ def _check_no_versions_before_import(state: RegistryState, subject: str) -> None
         )
 
 
-def _conflict_error(why: str) -> StreamlogError:
-    return StreamlogError(Reason.SCHEMA_CONFLICT, f"{why}; delete it permanently before the import")
+def _conflict_error(reason: str) -> StreamlogError:
+    return StreamlogError(
+        Reason.SCHEMA_CONFLICT, f"{reason}; delete it permanently before the import"
+    )
 
 
-def _registry_full_error(why: str) -> StreamlogError:
-    return StreamlogError(Reason.REGISTRY_FULL, why)
+def _registry_full_error(error_message: str) -> StreamlogError:
+    return StreamlogError(Reason.REGISTRY_FULL, error_message)

@@ -70,27 +70,27 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
         SCHEMA_REGISTRY_UNAVAILABLE if there is no acceptable cached result and the query fails.
         """
         now_s = asyncio.get_running_loop().time()
-        known = self._cached_answers.get(key)
-        if known is not None and satisfies(known.answer):
-            if now_s >= known.fresh_until_s:
+        cache_entry = self._cached_answers.get(key)
+        if cache_entry is not None and satisfies(cache_entry.answer):
+            if now_s >= cache_entry.fresh_until_s:
                 await asyncio.wait(
                     [lookup := self._start_or_join_lookup(key)], timeout=REFRESH_WAIT_S
                 )
-                known.fresh_until_s = now_s + REFRESH_INTERVAL_S
-                known = (lookup.done() and lookup.result()) or known
-            return known.answer
+                cache_entry.fresh_until_s = now_s + REFRESH_INTERVAL_S
+                cache_entry = (lookup.done() and lookup.result()) or cache_entry
+            return cache_entry.answer
         if now_s < self._fail_fast_until_s:
             raise self._unavailable_error()
         if key in self._lookups_in_progress and satisfies(
-            earlier := await self._wait_for_lookup(key)
+            earlier_answer := await self._wait_for_lookup(key)
         ):
-            return earlier
+            return earlier_answer
         return await self._wait_for_lookup(key)
 
     async def _wait_for_lookup(self, key: KeyT) -> AnswerT:
-        if (known := await asyncio.shield(self._start_or_join_lookup(key))) is None:
+        if (cache_entry := await asyncio.shield(self._start_or_join_lookup(key))) is None:
             raise self._unavailable_error()
-        return known.answer
+        return cache_entry.answer
 
     def _start_or_join_lookup(self, key: KeyT) -> asyncio.Future[_CachedAnswer[AnswerT] | None]:
         """Return the future of the running registry query for the key, starting one if necessary.
@@ -109,13 +109,13 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
         self, key: KeyT, lookup: asyncio.Future[_CachedAnswer[AnswerT] | None]
     ) -> None:
         loop = asyncio.get_running_loop()
-        known = None
+        cache_entry = None
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 answer = await self._look_up(key)
             self._cache_answer(
                 key,
-                known := _CachedAnswer(
+                cache_entry := _CachedAnswer(
                     answer, self._size_of(answer), loop.time() + REFRESH_INTERVAL_S
                 ),
             )
@@ -127,17 +127,17 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
             self._fail_fast_until_s = loop.time() + FAILURE_PAUSE_S
         finally:
             del self._lookups_in_progress[key]
-            lookup.set_result(known)
+            lookup.set_result(cache_entry)
 
-    def _cache_answer(self, key: KeyT, known: _CachedAnswer[AnswerT]) -> None:
-        if (replaced := self._cached_answers.pop(key, None)) is not None:
-            self._free_bytes += replaced.size_bytes
-        while self._cached_answers and self._free_bytes < known.size_bytes:
+    def _cache_answer(self, key: KeyT, cache_entry: _CachedAnswer[AnswerT]) -> None:
+        if (replaced_entry := self._cached_answers.pop(key, None)) is not None:
+            self._free_bytes += replaced_entry.size_bytes
+        while self._cached_answers and self._free_bytes < cache_entry.size_bytes:
             self._free_bytes += self._cached_answers.pop(
                 next(iter(self._cached_answers))
             ).size_bytes
-        self._cached_answers[key] = known
-        self._free_bytes -= known.size_bytes
+        self._cached_answers[key] = cache_entry
+        self._free_bytes -= cache_entry.size_bytes
 
     def _unavailable_error(self) -> StreamlogError:
         return StreamlogError(

@@ -39,24 +39,26 @@ def versions_of(
     if versions := state.versions_of(subject, include_deleted=include_deleted):
         return versions
     exists = bool(state.versions_of(subject, include_deleted=True))
-    why = "is soft-deleted" if exists else "does not exist"
-    raise StreamlogError(Reason.UNKNOWN_SUBJECT, f"subject {subject!r} {why}", {"subject": subject})
+    problem = "is soft-deleted" if exists else "does not exist"
+    raise StreamlogError(
+        Reason.UNKNOWN_SUBJECT, f"subject {subject!r} {problem}", {"subject": subject}
+    )
 
 
 def version_of(
     state: RegistryState, subject: str, number: int, *, include_deleted: bool = False
 ) -> RegistryVersionEntry:
     """Return a version, or the LATEST one. Raises UNKNOWN_SUBJECT or UNKNOWN_SUBJECT_VERSION."""
-    found = state.versions.get((subject, number))
-    if found is not None and (include_deleted or not found.deleted):
-        return found
-    latest = versions_of(state, subject, include_deleted=include_deleted)[-1]
+    version = state.versions.get((subject, number))
+    if version is not None and (include_deleted or not version.deleted):
+        return version
+    latest_version = versions_of(state, subject, include_deleted=include_deleted)[-1]
     if number == LATEST_VERSION:
-        return latest
-    why = "is soft-deleted" if found else "does not exist"
+        return latest_version
+    problem = "is soft-deleted" if version else "does not exist"
     raise StreamlogError(
         Reason.UNKNOWN_SUBJECT_VERSION,
-        f"version {number} of subject {subject!r} {why}; its latest version is {latest.number}",
+        f"version {number} of subject {subject!r} {problem}; its latest version is {latest_version.number}",
         {"subject": subject, "version": str(number)},
     )
 
@@ -82,7 +84,7 @@ def resolve_proposed_schema(
         )
     check_size(content.text)
     _check_reference_count(len(content.references))
-    names = [each.name for each in content.references]
+    names = [reference.name for reference in content.references]
     for name in names:
         if not 0 < len(name) <= REFERENCE_NAME_CHARACTERS_MAX:
             raise invalid_schema_error(
@@ -92,18 +94,18 @@ def resolve_proposed_schema(
         if names.count(name) > 1:
             raise invalid_schema_error(f"two of its references are named {name!r}; remove one")
     references = tuple(
-        _resolve_reference(state, each, include_deleted) for each in content.references
+        _resolve_reference(state, reference, include_deleted) for reference in content.references
     )
     content = content._replace(references=references)
     source = SchemaWithReferences(content, _collect_referenced_schemas(state, content))
-    size_bytes = sum(len(each.text.encode()) for _, each in source.referenced)
+    size_bytes = sum(len(dependency.text.encode()) for _, dependency in source.referenced)
     if size_bytes > REFERENCED_BYTES_MAX:
         raise StreamlogError(
             Reason.SCHEMA_TOO_LARGE,
             f"the schemas that this one refers to have {size_bytes:,} bytes, and at most"
             f" {REFERENCED_BYTES_MAX:,} are allowed; refer to fewer or smaller schemas",
         )
-    if any(each.schema_type != content.schema_type for _, each in source.referenced):
+    if any(dependency.schema_type != content.schema_type for _, dependency in source.referenced):
         raise invalid_schema_error("it refers to a schema of another type; give all the same type")
     return source
 
@@ -118,9 +120,9 @@ def check_size(text: str) -> None:
         )
 
 
-def invalid_schema_error(why: str) -> StreamlogError:
-    """Return an INVALID_SCHEMA error that gives `why` as the reason."""
-    return StreamlogError(Reason.INVALID_SCHEMA, f"the schema is not valid: {why}")
+def invalid_schema_error(reason: str) -> StreamlogError:
+    """Return an INVALID_SCHEMA error that gives `reason` as the reason."""
+    return StreamlogError(Reason.INVALID_SCHEMA, f"the schema is not valid: {reason}")
 
 
 def _resolve_reference(
@@ -128,7 +130,7 @@ def _resolve_reference(
 ) -> VersionReference:
     check_subject_name(reference.subject)
     try:
-        found = version_of(
+        version = version_of(
             state, reference.subject, reference.version, include_deleted=include_deleted
         )
     except StreamlogError as error:
@@ -136,27 +138,27 @@ def _resolve_reference(
             f"its reference {reference.name!r} cannot be resolved, because {error.message}."
             " Register that version first. Schemas cannot refer to each other in a cycle"
         ) from None
-    return reference._replace(version=found.number)
+    return reference._replace(version=version.number)
 
 
 def _collect_referenced_schemas(
     state: RegistryState, content: SchemaContent
 ) -> tuple[tuple[tuple[str, int], SchemaContent], ...]:
-    found: dict[tuple[str, int], SchemaContent] = {}
+    contents_by_version: dict[tuple[str, int], SchemaContent] = {}
 
     def visit(
         referrer: SchemaContent,
     ) -> None:  # REFERENCES_MAX bounds the depth of stored schemas.
         for _, subject, number in referrer.references:
-            if (subject, number) not in found:
+            if (subject, number) not in contents_by_version:
                 version = state.versions.get((subject, number))
                 assert version is not None
-                visit(each := state.schema_content_by_id(version.schema_id))
-                found[subject, number] = each
-                _check_reference_count(len(found))
+                visit(referenced_content := state.schema_content_by_id(version.schema_id))
+                contents_by_version[subject, number] = referenced_content
+                _check_reference_count(len(contents_by_version))
 
     visit(content)
-    return tuple(found.items())
+    return tuple(contents_by_version.items())
 
 
 def _check_reference_count(count: int) -> None:

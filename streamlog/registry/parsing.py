@@ -45,10 +45,10 @@ class CachingSchemaParser:
 
     async def parse(self, source: SchemaWithReferences) -> Schema:
         """Parse a schema and everything that it refers to."""
-        parsed: dict[tuple[str, int], Schema] = {}
+        schemas_by_version: dict[tuple[str, int], Schema] = {}
         for version, content in source.referenced:
-            parsed[version] = await self._parse_cached(content, parsed)
-        return await self._parse_cached(source.content, parsed)
+            schemas_by_version[version] = await self._parse_cached(content, schemas_by_version)
+        return await self._parse_cached(source.content, schemas_by_version)
 
     async def canonical_content(
         self, source: SchemaWithReferences, *, normalize: bool = False
@@ -57,13 +57,15 @@ class CachingSchemaParser:
 
         With `normalize`, the text is normalized and the references are sorted too.
         """
-        parsed = await self.parse(source)
-        original = source.content
+        parsed_schema = await self.parse(source)
+        original_content = source.content
         if normalize:
             return SchemaContent(
-                original.schema_type, parsed.normalized, tuple(sorted(original.references))
+                original_content.schema_type,
+                parsed_schema.normalized,
+                tuple(sorted(original_content.references)),
             )
-        return original._replace(text=parsed.canonical)
+        return original_content._replace(text=parsed_schema.canonical)
 
     async def schema_to_proto(
         self, state: RegistryState, schema_id: int, *, serialized: bool
@@ -74,8 +76,10 @@ class CachingSchemaParser:
         """
         content = state.schema_content_by_id(schema_id)
         if serialized and content.schema_type == pb.SCHEMA_TYPE_PROTOBUF:
-            parsed = await self.parse(lookups.resolve_stored_schema(state, schema_id))
-            content = content._replace(text=await self.run_on_worker(lambda: parsed.serialized))
+            parsed_schema = await self.parse(lookups.resolve_stored_schema(state, schema_id))
+            content = content._replace(
+                text=await self.run_on_worker(lambda: parsed_schema.serialized)
+            )
         return content.to_proto()
 
     async def find_version_with_content(
@@ -87,11 +91,11 @@ class CachingSchemaParser:
         normalize: bool,
     ) -> RegistryVersionEntry | None:
         """Return the newest version that has this content, preferring versions that are not deleted."""
-        ordered = sorted(versions, key=lambda each: (each.deleted, -each.number))
-        for version in ordered:
+        ordered_versions = sorted(versions, key=lambda version: (version.deleted, -version.number))
+        for version in ordered_versions:
             if state.schema_content_by_id(version.schema_id) == content:
                 return version
-        for version in ordered:
+        for version in ordered_versions:
             if await self.has_same_content(state, version.schema_id, content, normalize=normalize):
                 return version
         return None
@@ -109,65 +113,72 @@ class CachingSchemaParser:
         The stored text is reformatted first, because it may not be normalized, or another release may
         have written it.
         """
-        stored = state.schema_content_by_id(schema_id)
-        same_references = sorted(stored.references) == sorted(content.references)
-        if stored.schema_type != content.schema_type or not same_references:
+        stored_content = state.schema_content_by_id(schema_id)
+        has_same_references = sorted(stored_content.references) == sorted(content.references)
+        if stored_content.schema_type != content.schema_type or not has_same_references:
             return False
         await asyncio.sleep(0)  # A subject may have many versions, which are all in the cache.
         try:
-            today = await self.canonical_content(
+            reformatted_content = await self.canonical_content(
                 lookups.resolve_stored_schema(state, schema_id), normalize=normalize
             )
         except StreamlogError as error:
             if error.reason is not Reason.INVALID_SCHEMA:
                 raise
             return False
-        return today.text == content.text
+        return reformatted_content.text == content.text
 
     async def compatibility_problems(
         self,
         state: RegistryState,
         level: pb.CompatibilityLevel,
-        new: SchemaWithReferences,
+        new_source: SchemaWithReferences,
         versions: Sequence[RegistryVersionEntry],
     ) -> list[str]:
         """Return the reasons why a new schema is incompatible with `versions`, given oldest first.
 
         Raises INVALID_SCHEMA if the schema has an invalid Avro default, which only an import accepts.
         """
-        parsed = await self.parse(new)
-        name = compatibility_level_name(level)
-        if parsed.flaw:
-            raise lookups.invalid_schema_error(parsed.flaw)
+        new_schema = await self.parse(new_source)
+        level_name = compatibility_level_name(level)
+        if new_schema.flaw:
+            raise lookups.invalid_schema_error(new_schema.flaw)
         if level == pb.COMPATIBILITY_LEVEL_NONE:
             return []
-        left = list(versions if name.endswith("_TRANSITIVE") else versions[-1:])
-        while left:
-            earlier: dict[str, Schema] = {}
+        remaining_versions = list(versions if level_name.endswith("_TRANSITIVE") else versions[-1:])
+        while remaining_versions:
+            earlier_schemas: dict[str, Schema] = {}
             size_bytes = 0
-            while left and size_bytes < COMPARED_BYTES_MAX:
-                version = left.pop()
+            while remaining_versions and size_bytes < COMPARED_BYTES_MAX:
+                version = remaining_versions.pop()
                 source = lookups.resolve_stored_schema(state, version.schema_id)
                 size_bytes += len(source.content.text)
                 await asyncio.sleep(0)
                 try:
-                    earlier[f"version {version.number}"] = await self.parse(source)
+                    earlier_schemas[f"version {version.number}"] = await self.parse(source)
                 except StreamlogError as error:
                     if error.reason is not Reason.INVALID_SCHEMA:
                         raise
-                    why = f"This release cannot parse version {version.number}, so delete it"
-                    return [f"{why} or set the compatibility level NONE. {error.message}"]
+                    message_start = (
+                        f"This release cannot parse version {version.number}, so delete it"
+                    )
+                    return [f"{message_start} or set the compatibility level NONE. {error.message}"]
             if problems := await self.run_on_worker(
-                partial(_find_incompatibilities, name, parsed, earlier)
+                partial(_find_incompatibilities, level_name, new_schema, earlier_schemas)
             ):
                 return problems
         return []
 
     async def _parse_cached(
-        self, content: SchemaContent, parsed: dict[tuple[str, int], Schema]
+        self, content: SchemaContent, schemas_by_version: dict[tuple[str, int], Schema]
     ) -> Schema:
-        references = {ref.name: parsed[ref.subject, ref.version] for ref in content.references}
-        fingerprints = tuple((name, each.fingerprint) for name, each in references.items())
+        references = {
+            reference.name: schemas_by_version[reference.subject, reference.version]
+            for reference in content.references
+        }
+        fingerprints = tuple(
+            (name, dependency.fingerprint) for name, dependency in references.items()
+        )
         key = content.schema_type, content.text, fingerprints
         if (schema := self._cache.get(key)) is None:
             schema = await self.run_on_worker(partial(_parse_content, content, references))
@@ -175,8 +186,8 @@ class CachingSchemaParser:
             self._cached_bytes += _cache_cost_bytes(key)
         self._cache[key] = schema
         while self._cached_bytes > CACHED_BYTES_MAX:
-            del self._cache[oldest := next(iter(self._cache))]
-            self._cached_bytes -= _cache_cost_bytes(oldest)
+            del self._cache[oldest_key := next(iter(self._cache))]
+            self._cached_bytes -= _cache_cost_bytes(oldest_key)
         return schema
 
     async def run_on_worker(self, work: Callable[[], ResultT]) -> ResultT:
@@ -213,20 +224,24 @@ def _cache_cost_bytes(key: _CacheKey) -> int:
 
 
 def _parse_content(content: SchemaContent, references: dict[str, Schema]) -> Schema:
-    name = pb.SchemaType.Name(content.schema_type).removeprefix("SCHEMA_TYPE_")
+    type_name = pb.SchemaType.Name(content.schema_type).removeprefix("SCHEMA_TYPE_")
     try:
-        schema = schemas.parse(name, content.text, references, lenient=True)
+        schema = schemas.parse(type_name, content.text, references, lenient=True)
     except schemas.InvalidSchema as error:
         raise lookups.invalid_schema_error(str(error)) from None
     except ModuleNotFoundError as error:
-        why = f"a node cannot parse {name} schemas, because {error}"
-        raise StreamlogError(Reason.SCHEMA_PARSER_MISSING, why) from None
+        error_message = f"a node cannot parse {type_name} schemas, because {error}"
+        raise StreamlogError(Reason.SCHEMA_PARSER_MISSING, error_message) from None
     # These properties may be computed on first use, which must not happen on the event loop.
     _ = schema.fingerprint, schema.canonical, schema.normalized
     return schema
 
 
-def _find_incompatibilities(level: str, new: Schema, newest_first: dict[str, Schema]) -> list[str]:
+def _find_incompatibilities(
+    level: str, new_schema: Schema, newest_first: dict[str, Schema]
+) -> list[str]:
     names = list(reversed(newest_first))
-    earlier = [newest_first[name] for name in names]
-    return schemas.incompatibilities(schemas.Compatibility(level), new, earlier, names)
+    earlier_schemas = [newest_first[name] for name in names]
+    return schemas.incompatibilities(
+        schemas.Compatibility(level), new_schema, earlier_schemas, names
+    )

@@ -24,20 +24,22 @@ async def find_schema(context: RegistryCallContext, request: pb.FindSchemaReques
     """Return the version of the subject whose schema equals the one in the request."""
     state = await context.current_state()
     parser = context.parser
-    hidden = request.include_deleted
-    versions = lookups.versions_of(state, request.subject, include_deleted=hidden)
+    should_include_deleted = request.include_deleted
+    versions = lookups.versions_of(state, request.subject, include_deleted=should_include_deleted)
     source = lookups.resolve_proposed_schema(state, request.schema, include_deleted=True)
     normalize = request.normalize or state.effective_config(request.subject).normalize
     content = await parser.canonical_content(source, normalize=normalize)
     if (
-        found := await parser.find_version_with_content(
+        version := await parser.find_version_with_content(
             state, versions, content, normalize=normalize
         )
     ) is None:
-        why = f"no version of subject {request.subject!r} has this schema; register it first"
-        raise StreamlogError(Reason.UNKNOWN_SCHEMA, why, {"subject": request.subject})
-    schema = await parser.schema_to_proto(state, found.schema_id, serialized=request.serialized)
-    return pb.FindSchemaResponse(version=found.to_proto(), schema=schema)
+        error_message = (
+            f"no version of subject {request.subject!r} has this schema; register it first"
+        )
+        raise StreamlogError(Reason.UNKNOWN_SCHEMA, error_message, {"subject": request.subject})
+    schema = await parser.schema_to_proto(state, version.schema_id, serialized=request.serialized)
+    return pb.FindSchemaResponse(version=version.to_proto(), schema=schema)
 
 
 async def check_compatibility(
@@ -84,16 +86,18 @@ async def list_schema_uses(
 async def list_subjects(context: RegistryCallContext, request: pb.ListSubjectsRequest) -> object:
     """Return a page of the subjects' latest versions."""
     state = await context.current_state()
-    following = state.versions.starting_at(
+    versions_from_start = state.versions.starting_at(
         (max(request.prefix, _parse_page_token(request.page_token)[0]),)
     )
-    versions = takewhile(lambda each: each.subject.startswith(request.prefix), following)
-    latest = (
-        max(own, key=lambda each: (not each.deleted, each.number))
-        for _, own in groupby(versions, attrgetter("subject"))
+    versions = takewhile(
+        lambda version: version.subject.startswith(request.prefix), versions_from_start
+    )
+    latest_versions = (
+        max(subject_versions, key=lambda version: (not version.deleted, version.number))
+        for _, subject_versions in groupby(versions, attrgetter("subject"))
     )
     page, token = await _page_of_permitted_versions(
-        context, Operation.DESCRIBE, latest, request.include_deleted
+        context, Operation.DESCRIBE, latest_versions, request.include_deleted
     )
     return pb.ListSubjectsResponse(latest_versions=page, next_page_token=token)
 
@@ -110,8 +114,10 @@ async def list_versions(
 async def get_version(context: RegistryCallContext, request: pb.GetSubjectVersionRequest) -> object:
     """Return one version and its schema."""
     state = await context.current_state()
-    hidden = request.include_deleted
-    version = lookups.version_of(state, request.subject, request.version, include_deleted=hidden)
+    should_include_deleted = request.include_deleted
+    version = lookups.version_of(
+        state, request.subject, request.version, include_deleted=should_include_deleted
+    )
     schema = await context.parser.schema_to_proto(
         state, version.schema_id, serialized=request.serialized
     )
@@ -151,14 +157,14 @@ async def _check_may_read_schema(
     The error does not reveal the names of those subjects.
     """
     if state.schemas.get(schema_id) is None:
-        why = f"no schema has the id {schema_id}"
+        error_message = f"no schema has the id {schema_id}"
         raise StreamlogError(
             Reason.UNKNOWN_SCHEMA,
-            why,
+            error_message,
             {"schema_id": str(schema_id)} | ({} if state.schemas else {"is_empty": "true"}),
         )
-    for count, use in enumerate(state.versions_with_schema(schema_id), start=1):
-        if context.is_allowed(Operation.READ, use.subject):
+    for count, version in enumerate(state.versions_with_schema(schema_id), start=1):
+        if context.is_allowed(Operation.READ, version.subject):
             return
         if count % VERSIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
@@ -177,14 +183,16 @@ async def _check_may_read_schema(
 
 async def _page_of_permitted_versions(
     context: RegistryCallContext,
-    needed: Operation,
+    operation: Operation,
     versions: Iterable[RegistryVersionEntry],
     include_deleted: bool,
 ) -> tuple[list[pb.SubjectVersion], str]:
     """Return one page of the subject versions that the caller may see, and the next page's token."""
     page: list[pb.SubjectVersion] = []
     for count, version in enumerate(versions, start=1):
-        if (include_deleted or not version.deleted) and context.is_allowed(needed, version.subject):
+        if (include_deleted or not version.deleted) and context.is_allowed(
+            operation, version.subject
+        ):
             if len(page) == VERSIONS_PER_PAGE:
                 return page, f"{version.number}.{version.subject}"
             page.append(version.to_proto())
@@ -196,6 +204,6 @@ async def _page_of_permitted_versions(
 def _parse_page_token(token: str) -> tuple[str, int]:
     number, _, subject = (token or "0.").partition(".")
     if not (number.isascii() and number.isdigit() and len(number) <= 10):
-        why = f"page_token is {token[:50]!r}; give a page's next_page_token"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"page_token is {token[:50]!r}; give a page's next_page_token"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return subject, int(number)

@@ -85,31 +85,31 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
     async def schema_ids_of(self, subject: str) -> frozenset[int]:
         """Return the schema ids of a subject's versions, except the soft-deleted ones."""
         try:
-            listed = await self._call_as_node("ListSubjectVersions", subject=subject)
+            response = await self._call_as_node("ListSubjectVersions", subject=subject)
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_SUBJECT:
                 raise
             return frozenset()
-        return frozenset(each.schema_id for each in listed.versions)
+        return frozenset(version.schema_id for version in response.versions)
 
     async def fetch_with_references(self, schema_id: int) -> lookups.SchemaWithReferences:
         """Return the schema with an id, and everything that it refers to."""
-        referenced: dict[tuple[str, int], SchemaContent] = {}
+        contents_by_version: dict[tuple[str, int], SchemaContent] = {}
 
         async def resolved(schema: pb.Schema) -> SchemaContent:
             content = SchemaContent.from_proto(schema)
             for _, subject, number in content.references:
-                if (subject, number) not in referenced:
-                    found = await self._call_as_node(
+                if (subject, number) not in contents_by_version:
+                    response = await self._call_as_node(
                         "GetSubjectVersion", subject=subject, version=number, include_deleted=True
                     )
-                    referenced[subject, number] = await resolved(found.schema)
+                    contents_by_version[subject, number] = await resolved(response.schema)
             return content
 
         content = await resolved(
             (await self._call_as_node("GetSchema", schema_id=schema_id)).schema
         )
-        return lookups.SchemaWithReferences(content, tuple(referenced.items()))
+        return lookups.SchemaWithReferences(content, tuple(contents_by_version.items()))
 
     async def _call_as_node(self, name: str, **fields: object) -> Any:
         """Call a registry method on behalf of this node, not of a user, so that no ACLs are checked."""
@@ -124,9 +124,9 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         self._check_cluster_version()
         if name not in _CHANGE_HANDLERS and await self._coordinators.topic.find_existing() is None:
             return await self._handle_at_leader(name, None, request, owner)
-        to = await self._partition_of("")
+        registry_partition = await self._partition_of("")
         return await self._call_coordinator(
-            to, name, request, _message_class(name, "Response"), owner
+            registry_partition, name, request, _message_class(name, "Response"), owner
         )
 
     async def _forward_client_call(self, name: str, call: IncomingCall, data: bytes) -> bytes:
@@ -149,15 +149,19 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         return response.SerializeToString()
 
     async def _handle_at_leader(
-        self, name: str, at: LocalPartition | None, request: Message, owner: Owner | None
+        self,
+        name: str,
+        local_partition: LocalPartition | None,
+        request: Message,
+        owner: Owner | None,
     ) -> Any:
-        leader = None if at is None else self._local_coordinator(at)
+        leader = None if local_partition is None else self._local_coordinator(local_partition)
         context = RegistryCallContext(leader, self._parser, self._view, owner)
         user = context.user
         size_bytes = CALL_OVERHEAD_BYTES + request.ByteSize()
         if not self._request_bytes_limit.may_take(user, size_bytes):
-            why = f"the registry has too many calls in progress{self._request_bytes_limit.describe_user_share(user)}"
-            raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=100)
+            error_message = f"the registry has too many calls in progress{self._request_bytes_limit.describe_user_share(user)}"
+            raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=100)
         with self._request_bytes_limit.holding(user, size_bytes):
             return await _HANDLERS[name](context, request)
 
@@ -178,5 +182,7 @@ def _check_request(method: str, request: Any) -> None:
     if hasattr(request, "schema"):
         lookups.check_size(request.schema.text)
     if (size_bytes := request.ByteSize()) > REQUEST_BYTES_MAX:
-        why = f"the request has {size_bytes:,} bytes, and at most {REQUEST_BYTES_MAX:,} are allowed"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"the request has {size_bytes:,} bytes, and at most {REQUEST_BYTES_MAX:,} are allowed"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)

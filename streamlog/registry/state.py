@@ -46,13 +46,13 @@ class SchemaContent(NamedTuple):
 
     def to_proto(self) -> pb.Schema:
         """Return the content as a protobuf `Schema`."""
-        references = (pb.SchemaReference(**each._asdict()) for each in self.references)
+        references = (pb.SchemaReference(**reference._asdict()) for reference in self.references)
         return pb.Schema(schema_type=self.schema_type, text=self.text, references=references)
 
     def size_bytes(self) -> int:
         """Return the bytes that the schema counts toward the size limit of the registry."""
-        names = sum(len(each.name.encode()) for each in self.references)
-        return len(self.text.encode()) + names + ENTRY_OVERHEAD_BYTES * len(self.references)
+        name_bytes = sum(len(reference.name.encode()) for reference in self.references)
+        return len(self.text.encode()) + name_bytes + ENTRY_OVERHEAD_BYTES * len(self.references)
 
 
 class RegistrySchemaEntry(NamedTuple):
@@ -63,9 +63,13 @@ class RegistrySchemaEntry(NamedTuple):
     user: str
 
     @classmethod
-    def from_stored(cls, stored: StoredSchema) -> RegistrySchemaEntry:
+    def from_stored(cls, stored_schema: StoredSchema) -> RegistrySchemaEntry:
         """Build a registered schema from its stored protobuf form."""
-        return cls(stored.schema_id, SchemaContent.from_proto(stored.schema), stored.user)
+        return cls(
+            stored_schema.schema_id,
+            SchemaContent.from_proto(stored_schema.schema),
+            stored_schema.user,
+        )
 
     def to_stored(self) -> StoredSchema:
         """Return the schema as the protobuf message for the registry's log and snapshots."""
@@ -89,10 +93,16 @@ class RegistryVersionEntry(NamedTuple):
         return self.subject, self.number
 
     @classmethod
-    def from_stored(cls, stored: StoredVersion) -> RegistryVersionEntry:
+    def from_stored(cls, stored_version: StoredVersion) -> RegistryVersionEntry:
         """Build a version from its stored protobuf form."""
-        each = stored.version
-        return cls(each.subject, each.version, each.schema_id, each.deleted, stored.user)
+        version = stored_version.version
+        return cls(
+            version.subject,
+            version.version,
+            version.schema_id,
+            version.deleted,
+            stored_version.user,
+        )
 
     def to_proto(self) -> pb.SubjectVersion:
         """Return the version as clients see it."""
@@ -158,37 +168,39 @@ class RegistryState(NamedTuple):
         self, subject: str, *, include_deleted: bool = False
     ) -> list[RegistryVersionEntry]:
         """Return the subject's versions, oldest first."""
-        own = takewhile(lambda each: each.subject == subject, self.versions.starting_at((subject,)))
-        return [each for each in own if include_deleted or not each.deleted]
+        subject_versions = takewhile(
+            lambda version: version.subject == subject, self.versions.starting_at((subject,))
+        )
+        return [version for version in subject_versions if include_deleted or not version.deleted]
 
     def versions_with_schema(
         self, schema_id: int, start: tuple[str, int] = ("", 0)
     ) -> Iterator[RegistryVersionEntry]:
         """Iterate over the versions that have this schema, beginning at `start` (subject, number)."""
-        following = self.versions_by_schema.starting_at((schema_id, *start))
-        return takewhile(lambda each: each.schema_id == schema_id, following)
+        versions_from_start = self.versions_by_schema.starting_at((schema_id, *start))
+        return takewhile(lambda version: version.schema_id == schema_id, versions_from_start)
 
     def referrers_of(self, version: RegistryVersionEntry) -> Iterator[int]:
         """Iterate over the ids of the schemas that refer to this version directly."""
         key = version.key
         links = takewhile(
-            lambda each: (each.subject, each.number) == key, self.reference_links.starting_at(key)
+            lambda link: (link.subject, link.number) == key, self.reference_links.starting_at(key)
         )
-        return (each.schema_id for each in links)
+        return (link.schema_id for link in links)
 
     def explicit_subject_config(self, subject: str) -> pb.SubjectConfig:
         """Return a copy of the settings that were set explicitly for a subject, without the defaults."""
         config = pb.SubjectConfig()
-        if (stored := self.configs.get(subject)) is not None:
-            config.CopyFrom(stored.config)
+        if (stored_config := self.configs.get(subject)) is not None:
+            config.CopyFrom(stored_config.config)
         return config
 
     def effective_config(self, subject: str) -> pb.SubjectConfig:
         """Return the settings that apply to a subject, with every field set."""
         config = pb.SubjectConfig()
         defaults = self.explicit_subject_config(ALL_SUBJECTS)
-        for each in (_BUILT_IN_CONFIG, defaults, self.explicit_subject_config(subject)):
-            config.MergeFrom(each)
+        for config_layer in (_BUILT_IN_CONFIG, defaults, self.explicit_subject_config(subject)):
+            config.MergeFrom(config_layer)
         if defaults.mode == pb.SUBJECT_MODE_READONLY_OVERRIDE:
             config.mode = defaults.mode
         return config
@@ -218,8 +230,8 @@ class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
             case "version_stored":
                 return _with_version(state, RegistryVersionEntry.from_stored(record.version_stored))
             case "version_removed":
-                removed = record.version_removed
-                return _without_version(state, removed.subject, removed.version)
+                removed_version = record.version_removed
+                return _without_version(state, removed_version.subject, removed_version.version)
             case "config_stored":
                 return _with_config(state, record.config_stored)
             case _:
@@ -244,13 +256,13 @@ class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
         schemas = list(map(RegistrySchemaEntry.from_stored, snapshot.schemas))
         versions = list(map(RegistryVersionEntry.from_stored, snapshot.versions))
         configs = list(map(_copy_config, snapshot.configs))
-        holdings: dict[str, int] = {}
+        bytes_by_user: dict[str, int] = {}
         for user, size_bytes in (
-            *((each.user, each.content.size_bytes()) for each in schemas),
-            *((each.user, ENTRY_OVERHEAD_BYTES) for each in versions),
-            *((each.user, ENTRY_OVERHEAD_BYTES) for each in configs),
+            *((schema.user, schema.content.size_bytes()) for schema in schemas),
+            *((version.user, ENTRY_OVERHEAD_BYTES) for version in versions),
+            *((config.user, ENTRY_OVERHEAD_BYTES) for config in configs),
         ):
-            holdings[user] = holdings.get(user, 0) + size_bytes
+            bytes_by_user[user] = bytes_by_user.get(user, 0) + size_bytes
         return RegistryState(
             snapshot.last_schema_id,
             SortedItems.of(attrgetter("schema_id"), schemas),
@@ -259,9 +271,9 @@ class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
             SortedItems.of(attrgetter("content", "schema_id"), schemas),
             SortedItems.of(attrgetter("schema_id", "subject", "number"), versions),
             SortedItems.of(
-                tuple, (link for each in schemas for link in _reference_index_entries(each))
+                tuple, (link for schema in schemas for link in _reference_index_entries(schema))
             ),
-            holdings,
+            bytes_by_user,
         )
 
 
@@ -284,10 +296,10 @@ def _reference_index_entries(entry: RegistrySchemaEntry) -> list[_ReferenceIndex
 
 def _add_to_user_bytes(state: RegistryState, user: str, size_bytes: int) -> RegistryState:
     """Return the state with `size_bytes`, which may be negative, added to the user's usage."""
-    holdings = dict(state.bytes_by_user)
-    if held := holdings.pop(user, 0) + size_bytes:
-        holdings[user] = held
-    return state._replace(bytes_by_user=holdings)
+    bytes_by_user = dict(state.bytes_by_user)
+    if user_bytes := bytes_by_user.pop(user, 0) + size_bytes:
+        bytes_by_user[user] = user_bytes
+    return state._replace(bytes_by_user=bytes_by_user)
 
 
 def _with_schema(state: RegistryState, entry: RegistrySchemaEntry) -> RegistryState:
@@ -332,10 +344,10 @@ def _without_version(state: RegistryState, subject: str, number: int) -> Registr
     )
 
 
-def _with_config(state: RegistryState, stored: StoredConfig) -> RegistryState:
-    if (before := state.configs.get(stored.subject)) is not None:
-        state = _add_to_user_bytes(state, before.user, -ENTRY_OVERHEAD_BYTES)
-    if not stored.config.ByteSize():
-        return state._replace(configs=state.configs.without(stored))
-    state = _add_to_user_bytes(state, stored.user, ENTRY_OVERHEAD_BYTES)
-    return state._replace(configs=state.configs.with_item(stored))
+def _with_config(state: RegistryState, stored_config: StoredConfig) -> RegistryState:
+    if (previous_config := state.configs.get(stored_config.subject)) is not None:
+        state = _add_to_user_bytes(state, previous_config.user, -ENTRY_OVERHEAD_BYTES)
+    if not stored_config.config.ByteSize():
+        return state._replace(configs=state.configs.without(stored_config))
+    state = _add_to_user_bytes(state, stored_config.user, ENTRY_OVERHEAD_BYTES)
+    return state._replace(configs=state.configs.with_item(stored_config))

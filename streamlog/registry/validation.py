@@ -68,10 +68,10 @@ class _Violation(NamedTuple):
     schema_id: int | None = None
     field: str = ""
 
-    def error(self, topic: Topic, which: str, index: int | None = None) -> StreamlogError:
+    def error(self, topic: Topic, record_label: str, index: int | None = None) -> StreamlogError:
         return StreamlogError(
             Reason.SCHEMA_VIOLATION,
-            f"topic {topic.name!r} refuses {which}, because its {self.part} {self.problem}",
+            f"topic {topic.name!r} refuses {record_label}, because its {self.part} {self.problem}",
             {"topic": topic.name, "subject": f"{topic.name}-{self.part}"}
             | ({} if self.schema_id is None else {"schema_id": str(self.schema_id)})
             | ({"field": self.field} if self.field else {})
@@ -108,21 +108,21 @@ class SchemaValidator:
             draft.record_count <= ON_LOOP_RECORDS_MAX
             and draft.uncompressed_bytes <= ON_LOOP_BYTES_MAX
         )
-        pieces = _iterate_record_chunks(draft)
-        first = 0
-        while first < draft.record_count:
+        chunks = _iterate_record_chunks(draft)
+        chunk_start_index = 0
+        while chunk_start_index < draft.record_count:
             columns = await self._run_on_loop_or_worker(
-                lambda: _group_by_schema_id(topic, next(pieces)), on_loop=is_small
+                lambda: _group_by_schema_id(topic, next(chunks)), on_loop=is_small
             )
             async with aclosing(self._find_violations(topic, columns)) as violations:
                 async for violation in violations:
-                    index = first + violation.index_
-                    which = f"the record at index {index} of the batch"
-                    raise violation.error(topic, which, index)
-            first += len(columns[0].records)
+                    index = chunk_start_index + violation.index_
+                    record_label = f"the record at index {index} of the batch"
+                    raise violation.error(topic, record_label, index)
+            chunk_start_index += len(columns[0].records)
 
     async def find_invalid_records(
-        self, topic: Topic, records: Sequence[KeyAndValue], which: str = "the record"
+        self, topic: Topic, records: Sequence[KeyAndValue], record_label: str = "the record"
     ) -> dict[int, StreamlogError]:
         """Return an error for each record that fails the topic's schema validation, by its index."""
         is_small = len(records) <= ON_LOOP_RECORDS_MAX
@@ -131,7 +131,7 @@ class SchemaValidator:
         )
         try:
             return {
-                violation.index_: violation.error(topic, which)
+                violation.index_: violation.error(topic, record_label)
                 async for violation in self._find_violations(topic, columns)
             }
         except StreamlogError as error:
@@ -148,22 +148,26 @@ class SchemaValidator:
         for column in columns:
             part = column.part
             subject = f"{topic.name}-{column.part}"
-            wanted = {each for each in column.indexes if each is not None}
-            registered = (
-                await self._ids_by_subject.get(subject, wanted.issubset) if wanted else wanted
+            used_schema_ids = {schema_id for schema_id in column.indexes if schema_id is not None}
+            registered_ids = (
+                await self._ids_by_subject.get(subject, used_schema_ids.issubset)
+                if used_schema_ids
+                else used_schema_ids
             )
             for schema_id, indexes in column.indexes.items():
-                if schema_id is None or schema_id not in registered:
+                if schema_id is None or schema_id not in registered_ids:
                     problem = _describe_unregistered_id(
-                        subject, schema_id, has_versions=bool(registered)
+                        subject, schema_id, has_versions=bool(registered_ids)
                     )
                     for index in indexes:
                         yield _Violation(index, part, problem, schema_id)
                 elif column.checks_payloads:
                     schema = await self._parser.parse(await self._schemas_by_id.get(schema_id))
-                    left = indexes[::-1]
-                    while left:
-                        check = partial(_validate_next_payloads, column, schema_id, schema, left)
+                    remaining_indexes = indexes[::-1]
+                    while remaining_indexes:
+                        check = partial(
+                            _validate_next_payloads, column, schema_id, schema, remaining_indexes
+                        )
                         for violation in await self._parser.run_on_worker(check):
                             yield violation
 
@@ -171,19 +175,25 @@ class SchemaValidator:
 def _iterate_record_chunks(draft: BatchDraft) -> Iterator[Sequence[KeyAndValue]]:
     """Yield the batch's records in chunks, since a batch in Kafka's format may have a million."""
     if draft.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
-        plain = draft.payload
+        uncompressed_payload = draft.payload
         if draft.codec:
-            plain = decompress_payload(
-                plain, draft.codec, draft.uncompressed_bytes, new_decompressor()
+            uncompressed_payload = decompress_payload(
+                uncompressed_payload, draft.codec, draft.uncompressed_bytes, new_decompressor()
             )
-        yield RecordSet.FromString(plain).records
+        yield RecordSet.FromString(uncompressed_payload).records
         return
-    plain = decompress(draft.payload, draft.codec)
-    at = 0
-    while at < len(plain):
-        piece = compiled.codec.kafka_to_native(plain, at) if compiled.codec else None
-        serialized, _, _, at = piece or kafka_to_native(plain, at)
-        yield RecordSet.FromString(serialized).records
+    uncompressed_payload = decompress(draft.payload, draft.codec)
+    byte_position = 0
+    while byte_position < len(uncompressed_payload):
+        compiled_result = (
+            compiled.codec.kafka_to_native(uncompressed_payload, byte_position)
+            if compiled.codec
+            else None
+        )
+        serialized_records, _, _, byte_position = compiled_result or kafka_to_native(
+            uncompressed_payload, byte_position
+        )
+        yield RecordSet.FromString(serialized_records).records
 
 
 def _group_by_schema_id(
@@ -202,15 +212,19 @@ def _group_by_schema_id(
     for part, level in levels.items():
         if level == "none":
             continue
-        by_header: dict[bytes, list[int]] = {}
+        indexes_by_header: dict[bytes, list[int]] = {}
         for index, record in enumerate(records):
             if (header := getattr(record, part)[:HEADER_BYTES]) or record.HasField(part):
-                by_header.setdefault(header, []).append(index)
-        indexes: dict[int | None, list[int]] = {}
-        for header, found in by_header.items():
+                indexes_by_header.setdefault(header, []).append(index)
+        indexes_by_schema_id: dict[int | None, list[int]] = {}
+        for header, record_indexes in indexes_by_header.items():
             split = split_header(header)
-            indexes.setdefault(None if split is None else split[0], []).extend(found)
-        columns.append(_KeysOrValuesBySchemaId(part, level == "payload", records, indexes))
+            indexes_by_schema_id.setdefault(None if split is None else split[0], []).extend(
+                record_indexes
+            )
+        columns.append(
+            _KeysOrValuesBySchemaId(part, level == "payload", records, indexes_by_schema_id)
+        )
     return columns
 
 
@@ -231,26 +245,30 @@ def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versio
 
 
 def _validate_next_payloads(
-    column: _KeysOrValuesBySchemaId, schema_id: int, schema: Schema, left: list[int]
+    column: _KeysOrValuesBySchemaId, schema_id: int, schema: Schema, remaining_indexes: list[int]
 ) -> list[_Violation]:
     """Validate some of the remaining records against a schema, and return the violations.
 
-    Record indexes are popped from `left` until about PAYLOAD_BYTES_PER_JOB have been checked.
+    Record indexes are popped from `remaining_indexes` until about PAYLOAD_BYTES_PER_JOB have been checked.
     """
     violations = []
     room_bytes = PAYLOAD_BYTES_PER_JOB
-    while left and room_bytes > 0:
-        payload = getattr(column.records[index := left.pop()], column.part)[HEADER_BYTES:]
+    while remaining_indexes and room_bytes > 0:
+        payload = getattr(column.records[index := remaining_indexes.pop()], column.part)[
+            HEADER_BYTES:
+        ]
         room_bytes -= len(payload) + PAYLOAD_OVERHEAD_BYTES
         try:
             schema.validate(payload)
         except InvalidPayload as error:
-            what = f"the field {error.field!r}" if error.path else "the payload"
-            problem = f"does not match the schema with the id {schema_id}: {what} {error.problem}"
+            location = f"the field {error.field!r}" if error.path else "the payload"
+            problem = (
+                f"does not match the schema with the id {schema_id}: {location} {error.problem}"
+            )
             violations.append(_Violation(index, column.part, problem, schema_id, error.field))
     return violations
 
 
 def _schema_cache_bytes(source: SchemaWithReferences) -> int:
     contents = (source.content, *(content for _, content in source.referenced))
-    return sum(ENTRY_OVERHEAD_BYTES + each.size_bytes() for each in contents)
+    return sum(ENTRY_OVERHEAD_BYTES + content.size_bytes() for content in contents)

@@ -32,7 +32,10 @@ class Compatibility(StrEnum):
 
 
 def incompatibilities(
-    level: Compatibility, new: Schema, earlier: Sequence[Schema], names: Sequence[str] = ()
+    level: Compatibility,
+    new_schema: Schema,
+    earlier_schemas: Sequence[Schema],
+    names: Sequence[str] = (),
 ) -> list[str]:
     """Return the reasons why a new schema breaks a compatibility level.
 
@@ -41,17 +44,19 @@ def incompatibilities(
 
     Args:
         level: The rule to apply.
-        new: The schema to be registered.
-        earlier: The subject's versions, oldest first.
+        new_schema: The schema to be registered.
+        earlier_schemas: The subject's versions, oldest first.
         names: The names of those versions in messages, such as "version 3".
     """
     if level == Compatibility.NONE:
         return []
     budget = StepBudget(CHECK_STEPS_MAX)
-    versions = list(zip(earlier, names or ["the earlier schema"] * len(earlier), strict=True))
-    for old, name in reversed(versions if level.transitive else versions[-1:]):
+    versions = list(
+        zip(earlier_schemas, names or ["the earlier schema"] * len(earlier_schemas), strict=True)
+    )
+    for old_schema, name in reversed(versions if level.transitive else versions[-1:]):
         try:
-            problems = _compare_with_version(level, new, old, name, budget)
+            problems = _compare_with_version(level, new_schema, old_schema, name, budget)
         except LimitExceeded as error:
             advice = "Simplify the schema, or use a compatibility level that checks less."
             return [f"The comparison with {name} {error}. {advice}"]
@@ -61,16 +66,24 @@ def incompatibilities(
 
 
 def _compare_with_version(
-    level: Compatibility, new: Schema, old: Schema, name: str, budget: StepBudget
+    level: Compatibility,
+    new_schema: Schema,
+    old_schema: Schema,
+    version_name: str,
+    budget: StepBudget,
 ) -> list[str]:
-    if new.schema_type != old.schema_type:
-        change = f"The new schema has the type {new.schema_type}, but {name} has {old.schema_type}."
+    if new_schema.schema_type != old_schema.schema_type:
+        change = f"The new schema has the type {new_schema.schema_type}, but {version_name} has {old_schema.schema_type}."
         return [f"{change} Use another subject, or set the compatibility level to NONE."]
-    if new.fingerprint == old.fingerprint:
+    if new_schema.fingerprint == old_schema.fingerprint:
         return []
     problems = []
     if not level.startswith("FORWARD"):
-        problems += new.problems_reading(old, CompatibilityCheckContext(True, name, budget))
+        problems += new_schema.problems_reading(
+            old_schema, CompatibilityCheckContext(True, version_name, budget)
+        )
     if not level.startswith("BACKWARD"):
-        problems += old.problems_reading(new, CompatibilityCheckContext(False, name, budget))
+        problems += old_schema.problems_reading(
+            new_schema, CompatibilityCheckContext(False, version_name, budget)
+        )
     return problems

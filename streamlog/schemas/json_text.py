@@ -33,8 +33,8 @@ def loads(text: str) -> Any:
     try:
         value = _DECODER.decode(text)
     except json.JSONDecodeError as error:
-        where = f"line {error.lineno}, column {error.colno}"
-        raise InvalidJson(f"is not JSON ({where}: {error.msg})") from None
+        location = f"line {error.lineno}, column {error.colno}"
+        raise InvalidJson(f"is not JSON ({location}: {error.msg})") from None
     except RecursionError:
         raise InvalidJson(_TOO_DEEP_PROBLEM) from None
     if text.count("[") + text.count("{") > DEPTH_MAX:
@@ -87,11 +87,11 @@ def as_json_text(value: Any) -> Any:
 def shortest_float32(number: float) -> float:
     """Return the number with the fewest digits that is stored as the same float of 32 bits."""
     with suppress(OverflowError):
-        stored = struct.pack("<f", number)
-        for digits in (6, 7, 8, 9):
-            shorter = float(f"{number:.{digits}g}")
-            if struct.pack("<f", shorter) == stored:
-                return shorter
+        float32_bytes = struct.pack("<f", number)
+        for digit_count in (6, 7, 8, 9):
+            rounded_number = float(f"{number:.{digit_count}g}")
+            if struct.pack("<f", rounded_number) == float32_bytes:
+                return rounded_number
     return number
 
 

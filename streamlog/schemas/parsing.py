@@ -66,26 +66,28 @@ def _schema_class_for(schema_type: str) -> Callable[[str, Mapping[str, Any]], Sc
 
 
 def _check_references(schema_type: str, references: Mapping[str, Schema]) -> None:
-    for name, other in references.items():
-        if other.schema_type != schema_type:
+    for name, referenced_schema in references.items():
+        if referenced_schema.schema_type != schema_type:
             raise InvalidSchema(
-                f"The reference {short_repr(name)} has the type {other.schema_type}. "
+                f"The reference {short_repr(name)} has the type {referenced_schema.schema_type}. "
                 f"It must have the type {schema_type}, like the schema that refers to it."
             )
-    sizes: dict[tuple[str, bytes], int] = {}
-    pending = list(references.items())
-    while pending:
-        name, other = pending.pop()
-        if (name, other.fingerprint) not in sizes:
-            sizes[name, other.fingerprint] = len(other.canonical.encode())
-            pending += other.references.items()
-        if len(sizes) > REFERENCES_MAX:
+    bytes_by_reference: dict[tuple[str, bytes], int] = {}
+    unvisited_references = list(references.items())
+    while unvisited_references:
+        name, referenced_schema = unvisited_references.pop()
+        if (name, referenced_schema.fingerprint) not in bytes_by_reference:
+            bytes_by_reference[name, referenced_schema.fingerprint] = len(
+                referenced_schema.canonical.encode()
+            )
+            unvisited_references += referenced_schema.references.items()
+        if len(bytes_by_reference) > REFERENCES_MAX:
             raise InvalidSchema(
                 f"The schema refers to more than the limit of {REFERENCES_MAX} schemas, "
                 "directly or through others. Merge some of them."
             )
-    if sum(sizes.values()) > REFERENCED_BYTES_MAX:
+    if sum(bytes_by_reference.values()) > REFERENCED_BYTES_MAX:
         raise InvalidSchema(
-            f"The schemas that this one refers to have {sum(sizes.values()):,} bytes in all, "
+            f"The schemas that this one refers to have {sum(bytes_by_reference.values()):,} bytes in all, "
             f"and the limit is {REFERENCED_BYTES_MAX:,}. Refer to fewer or smaller schemas."
         )

@@ -68,8 +68,13 @@ class Schema(ABC):
     @cached_property
     def fingerprint(self) -> bytes:
         """A hash of the canonical text, and of the names and contents of all references."""
-        parts = sorted((name, other.fingerprint) for name, other in self.references.items())
-        return hashlib.sha256(ascii((self.schema_type, self.canonical, parts)).encode()).digest()
+        reference_fingerprints = sorted(
+            (name, referenced_schema.fingerprint)
+            for name, referenced_schema in self.references.items()
+        )
+        return hashlib.sha256(
+            ascii((self.schema_type, self.canonical, reference_fingerprints)).encode()
+        ).digest()
 
     @abstractmethod
     def decode(self, payload: bytes, *, native: bool = False) -> Any:

@@ -93,10 +93,10 @@ class ByteBudget:
         That is so if the user is first in line, or holds fewer bytes than the user who is. Call this only
         while somebody is waiting.
         """
-        first = next(iter(self._waiters))
-        return user == first or self._bytes_by_user.held_by(user) < self._bytes_by_user.held_by(
-            first
-        )
+        first_waiting_user = next(iter(self._waiters))
+        return user == first_waiting_user or self._bytes_by_user.held_by(
+            user
+        ) < self._bytes_by_user.held_by(first_waiting_user)
 
     def _serve_waiters(self) -> None:
         while self._waiters and (user := self._next_user_to_serve()) is not None:

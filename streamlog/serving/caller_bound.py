@@ -29,12 +29,16 @@ class CallerBoundService:
         """Return a version of this service that reports the nodes' addresses on the given listener."""
         if listener == self.listener:
             return self
-        other = copy(self)
-        other.listener = listener
-        return other
+        bound_service = copy(self)
+        bound_service.listener = listener
+        return bound_service
 
     def for_call(self, call: IncomingCall) -> Self:
         """Return a copy of the service with the listener, permit and user of this call."""
-        other = copy(self)
-        other.listener, other.permit, other.user = call.listener, call.permit, call.principal.user
-        return other
+        bound_service = copy(self)
+        bound_service.listener, bound_service.permit, bound_service.user = (
+            call.listener,
+            call.permit,
+            call.principal.user,
+        )
+        return bound_service

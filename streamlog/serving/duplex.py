@@ -23,17 +23,17 @@ async def run_duplex(
     raised as CallFailed. Other exceptions pass through.
     """
     loop = asyncio.get_running_loop()
-    reading = loop.create_task(reader)
-    writing = loop.create_task(writer)
-    tasks = (reading, writing)
+    reader_task = loop.create_task(reader)
+    writer_task = loop.create_task(writer)
+    tasks = (reader_task, writer_task)
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        if not writing.done():
-            reading.result()
+        if not writer_task.done():
+            reader_task.result()
             if drain:
-                await asyncio.wait((writing,))
-        if writing.done():
-            writing.result()
+                await asyncio.wait((writer_task,))
+        if writer_task.done():
+            writer_task.result()
     except StreamlogError as error:
         raise to_call_failed(error) from error
     finally:

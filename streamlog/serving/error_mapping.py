@@ -75,11 +75,13 @@ def _group_error_metadata(error: GroupError) -> dict[str, str]:
     Up to PARTITIONS_NAMED_MAX affected partitions are listed as "topic_id/partition", separated by
     commas.
     """
-    values = dict(error.values)
+    metadata = dict(error.values)
     if error.partitions:
-        named = error.partitions[:PARTITIONS_NAMED_MAX]
-        values["partitions"] = ",".join(f"{topic_id}/{number}" for topic_id, number in named)
-    return values
+        listed_partitions = error.partitions[:PARTITIONS_NAMED_MAX]
+        metadata["partitions"] = ",".join(
+            f"{topic_id}/{partition_index}" for topic_id, partition_index in listed_partitions
+        )
+    return metadata
 
 
 def to_proto(error: StreamlogError) -> error_pb2.Error:

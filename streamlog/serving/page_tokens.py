@@ -29,17 +29,17 @@ def decode_token(token: str, call: str) -> str | None:
         ) from error
 
 
-def effective_page_size(requested: int, size_max: int) -> int:
-    """Return the page size to use, which is `size_max` if `requested` is 0. Raises INVALID_REQUEST."""
-    if requested > size_max:
+def effective_page_size(requested_size: int, size_max: int) -> int:
+    """Return the page size to use, which is `size_max` if `requested_size` is 0. Raises INVALID_REQUEST."""
+    if requested_size > size_max:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"page_size is {requested}, it must be 0 to {size_max}",
+            f"page_size is {requested_size}, it must be 0 to {size_max}",
             {
                 "field": "page_size",
-                "value": str(requested),
+                "value": str(requested_size),
                 "minimum": "0",
                 "maximum": str(size_max),
             },
         )
-    return requested or size_max
+    return requested_size or size_max

@@ -69,12 +69,12 @@ class PerAddressSemaphore:
 
     def _grant_to_waiters(self) -> None:
         while self._free_count:
-            ready = (
-                each
-                for each in self._waiters_by_address
-                if self._held_by_address[each] < self._per_address_max
+            eligible_addresses = (
+                address
+                for address in self._waiters_by_address
+                if self._held_by_address[address] < self._per_address_max
             )
-            if (address := next(ready, None)) is None:
+            if (address := next(eligible_addresses, None)) is None:
                 return
             self._waiters_by_address.move_to_end(address)
             self._remove_waiter(address, waiter := next(iter(self._waiters_by_address[address])))

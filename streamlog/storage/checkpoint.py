@@ -81,9 +81,9 @@ async def write_serialized(disk: Disk, generation: int, content: bytes) -> None:
     await disk.make_directory(DIRECTORY)
     await disk.sync_directory("")
     await write_sealed(disk, checkpoint_path(generation), _MAGIC, FORMAT_VERSION, content)
-    for older in await _list_generations(disk):
-        if older <= generation - GENERATIONS_KEPT:
-            await disk.remove(checkpoint_path(older))
+    for existing_generation in await _list_generations(disk):
+        if existing_generation <= generation - GENERATIONS_KEPT:
+            await disk.remove(checkpoint_path(existing_generation))
 
 
 async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
@@ -93,35 +93,37 @@ async def load_newest(disk: Disk, directory_id: int | None) -> LoadedCheckpoint:
     OSError, UnknownVersion, or StorageFailed if checkpoints exist but none can be read.
     """
     generations = await _list_generations(disk)
-    damaged: list[str] = []
+    damage_reasons: list[str] = []
     for generation in sorted(generations, reverse=True):
         path = checkpoint_path(generation)
         try:
-            sealed = await read_sealed(disk, path, _MAGIC, FORMAT_VERSION)
-            if sealed is None:
+            sealed_file = await read_sealed(disk, path, _MAGIC, FORMAT_VERSION)
+            if sealed_file is None:
                 raise DamagedFile(path, "the file is gone")
-            message = storage_pb2.Checkpoint.FromString(sealed.content)
-            found = join_128_bits(message.directory_id_high, message.directory_id_low)
-            if directory_id is not None and found not in {0, directory_id}:
-                raise DamagedFile(path, f"is of directory {found:032x}, not {directory_id:032x}")
+            message = storage_pb2.Checkpoint.FromString(sealed_file.content)
+            stored_directory_id = join_128_bits(message.directory_id_high, message.directory_id_low)
+            if directory_id is not None and stored_directory_id not in {0, directory_id}:
+                raise DamagedFile(
+                    path, f"is of directory {stored_directory_id:032x}, not {directory_id:032x}"
+                )
         except UnknownVersion:
             raise
         except (DamagedFile, DecodeError) as error:
-            damaged.append(str(error))
+            damage_reasons.append(str(error))
             continue
-        return LoadedCheckpoint(message, sealed.content, max(generations), damaged)
-    if damaged:
-        raise StorageFailed("recovery", f"no checkpoint can be read: {'; '.join(damaged)}")
+        return LoadedCheckpoint(message, sealed_file.content, max(generations), damage_reasons)
+    if damage_reasons:
+        raise StorageFailed("recovery", f"no checkpoint can be read: {'; '.join(damage_reasons)}")
     return LoadedCheckpoint(None, b"", 0, ())
 
 
 async def _list_generations(disk: Disk) -> list[int]:
-    found: list[int] = []
+    generations: list[int] = []
     for name in await disk.list_directory(DIRECTORY):
         stem = name.removesuffix(_SUFFIX)
         if stem != name:
             try:
-                found.append(int(stem, 16))
+                generations.append(int(stem, 16))
             except ValueError:
                 continue  # Not a checkpoint's name; left alone.
-    return found
+    return generations

@@ -147,24 +147,26 @@ class Checkpointer:
         # Recovery treats missing frames up to this LSN as lost, so they must all be durable.
         begin_lsn = journal.durable_lsn
         first_file = journal.file_holding(begin_lsn + 1)
-        changed = self._changed_groups
+        changed_groups = self._changed_groups
         self._changed_groups = {}
-        captured = await self._capture_groups([g for g in sorted(changed) if g in self._logs])
-        for group_id, group in captured.items():
-            self._serialized_groups[group_id] = group.message
+        states_by_group = await self._capture_groups(
+            [group_id for group_id in sorted(changed_groups) if group_id in self._logs]
+        )
+        for group_id, group_state in states_by_group.items():
+            self._serialized_groups[group_id] = group_state.message
         self._generation += 1
-        kept_from = min(first_file, self._previous_first_journal_file)
-        high, low = split_128_bits(self._directory_id)
+        first_kept_file = min(first_file, self._previous_first_journal_file)
+        directory_id_high, directory_id_low = split_128_bits(self._directory_id)
         message = storage_pb2.Checkpoint(
             generation=self._generation,
             begin_lsn=begin_lsn,
             first_file_sequence=first_file,
             first_file_lsn=journal.first_lsn_of(first_file),
-            released_below_sequence=kept_from,
+            released_below_sequence=first_kept_file,
             clean_stop=clean_stop,
             deleted_groups=sorted(self.deleted_groups),
-            directory_id_high=high,
-            directory_id_low=low,
+            directory_id_high=directory_id_high,
+            directory_id_low=directory_id_low,
             heard=[
                 storage_pb2.HeardJournal(
                     node_id=node_id, boot_id=peer_journal.boot_id, lsn=peer_journal.lsn
@@ -177,30 +179,30 @@ class Checkpointer:
         self.bytes_written += await checkpoint.write(self._disk, message, self._serialized_groups)
         self.checkpoint_count += 1
         self._previous_first_journal_file = first_file
-        self.first_needed_journal_file = kept_from
-        journal.release_below(kept_from)
+        self.first_needed_journal_file = first_kept_file
+        journal.release_below(first_kept_file)
         if journal.free_bytes < 2 * self._settings.journal.file_bytes:
             journal.release_below(first_file)
-        for group_id, group in captured.items():
+        for group_id, group_state in states_by_group.items():
             log = self._logs.get(group_id)
             if log is not None:
-                log.on_checkpointed(group)
+                log.on_checkpointed(group_state)
 
     async def _capture_groups(self, group_ids: list[GroupId]) -> dict[GroupId, CapturedGroupState]:
         """Fsync the files of these Raft groups, a few groups at a time, and return each group's state."""
-        captured: dict[GroupId, CapturedGroupState] = {}
-        waiting = iter(group_ids)
+        states_by_group: dict[GroupId, CapturedGroupState] = {}
+        remaining_group_ids = iter(group_ids)
 
         async def work() -> None:
-            for group_id in waiting:
-                captured[group_id] = await self._logs[group_id].capture()
+            for group_id in remaining_group_ids:
+                states_by_group[group_id] = await self._logs[group_id].capture()
 
         workers = (work() for _ in range(self._settings.checkpoint_parallel))
         outcomes = await asyncio.gather(*workers, return_exceptions=True)
         for outcome in outcomes:
             if outcome is not None:
                 raise outcome
-        return captured
+        return states_by_group
 
     async def _run(self) -> None:
         while True:

@@ -69,19 +69,19 @@ class DamageReports:
         """Call `listener` whenever a new damaged range is reported."""
         self._listeners.append(listener)
 
-    def report(self, damaged: DamagedLogRange) -> None:
+    def report(self, damaged_range: DamagedLogRange) -> None:
         """Record an unreadable range. Reporting the same range again has no effect."""
-        if damaged.key in self.unrepaired:
+        if damaged_range.key in self.unrepaired:
             return
-        self.unrepaired[damaged.key] = damaged
+        self.unrepaired[damaged_range.key] = damaged_range
         self.reported_count += 1
         _LOG.error(
             "log_damaged",
             extra={
-                "group": damaged.group_id,
-                **damaged.offsets,
-                "where": damaged.location,
-                "reason": damaged.detail,
+                "group": damaged_range.group_id,
+                **damaged_range.offsets,
+                "where": damaged_range.location,
+                "reason": damaged_range.detail,
             },
         )
         for listener in self._listeners:
@@ -91,9 +91,9 @@ class DamageReports:
         self, group_id: GroupId, start: Position, *, repaired: bool, of_snapshot: bool = False
     ) -> None:
         """Stop listing a range as damaged, because it was repaired or is no longer part of its log."""
-        if (damaged := self.unrepaired.pop((group_id, start, of_snapshot), None)) is None:
+        if (damaged_range := self.unrepaired.pop((group_id, start, of_snapshot), None)) is None:
             return
-        offset = damaged.offsets["start"]
+        offset = damaged_range.offsets["start"]
         if repaired:
             self.repaired_count += 1
             _LOG.warning("log_mended", extra={"group": group_id, "start": offset})

@@ -123,14 +123,14 @@ class DiskSpace:
 
         An `essential` append goes to a log that must keep working, and may use most of the reserve.
         """
-        kept = (
+        reserved_bytes = (
             self._reserve_target_bytes // ESSENTIAL_DIVISOR
             if essential
             else self._reserve_target_bytes
         )
-        free = self.free_bytes
-        if free - size_bytes < kept:
-            raise DiskFull(size_bytes, max(0, free - kept))
+        free_bytes = self.free_bytes
+        if free_bytes - size_bytes < reserved_bytes:
+            raise DiskFull(size_bytes, max(0, free_bytes - reserved_bytes))
 
     def count_appended_bytes(self, size_bytes: int) -> None:
         """Subtract bytes that will be written to segment files from the estimate of the free space."""
@@ -148,10 +148,10 @@ class DiskSpace:
             if file is None or not self._reserve_file_bytes:
                 self._report_full()
                 return False
-            left = max(0, self._reserve_file_bytes - max(size_bytes, RELEASE_BYTES_MIN))
-            await file.truncate(left)
-            self._reserve_file_bytes = left
-            self._free_bytes = left  # Only the reserve is left.
+            remaining_bytes = max(0, self._reserve_file_bytes - max(size_bytes, RELEASE_BYTES_MIN))
+            await file.truncate(remaining_bytes)
+            self._reserve_file_bytes = remaining_bytes
+            self._free_bytes = remaining_bytes  # Only the reserve is left.
         self._report_full()
         return True
 
@@ -168,19 +168,19 @@ class DiskSpace:
 
     async def _poll_free_space(self) -> None:
         """Measure the free space, refill the reserve, and report whether the disk is full."""
-        before = self._unmeasured_bytes
+        bytes_before_poll = self._unmeasured_bytes
         async with self._reserve_lock:
-            free = await self._disk.free_bytes()
+            free_bytes = await self._disk.free_bytes()
             if self._reserve_file_bytes != self._reserve_target_bytes:
-                free -= await self._resize_reserve(free)
-            self._free_bytes = free + self._reserve_file_bytes
+                free_bytes -= await self._resize_reserve(free_bytes)
+            self._free_bytes = free_bytes + self._reserve_file_bytes
         # Bytes appended before the poll may not be written yet, so half of them stay counted.
-        self._unmeasured_bytes = self._unmeasured_bytes - before + before // 2
+        self._unmeasured_bytes = self._unmeasured_bytes - bytes_before_poll + bytes_before_poll // 2
         # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
-        enough = self._reserve_target_bytes + (
+        required_free_bytes = self._reserve_target_bytes + (
             self._reserve_target_bytes // HEADROOM_DIVISOR if self._is_full else 0
         )
-        if self._free_bytes < enough:
+        if self._free_bytes < required_free_bytes:
             self._report_full()
         else:
             self._is_full = False
@@ -191,19 +191,19 @@ class DiskSpace:
         file = await self._open_reserve(create=self._reserve_target_bytes > 0)
         if file is None:
             return 0
-        before = self._reserve_file_bytes
-        room = free_bytes - self._reserve_target_bytes // HEADROOM_DIVISOR
-        after = min(self._reserve_target_bytes, before + max(0, room))
-        if after != before:
+        old_size_bytes = self._reserve_file_bytes
+        available_bytes = free_bytes - self._reserve_target_bytes // HEADROOM_DIVISOR
+        new_size_bytes = min(self._reserve_target_bytes, old_size_bytes + max(0, available_bytes))
+        if new_size_bytes != old_size_bytes:
             try:
-                await file.truncate(after)
+                await file.truncate(new_size_bytes)
             except OSError as error:  # Another writer took the space first.
                 if error.errno not in NO_SPACE_ERRNOS:
                     raise
-                await file.truncate(before)
+                await file.truncate(old_size_bytes)
                 return 0
-            self._reserve_file_bytes = after
-        return after - before
+            self._reserve_file_bytes = new_size_bytes
+        return new_size_bytes - old_size_bytes
 
     async def _open_reserve(self, *, create: bool = False) -> DiskFile | None:
         """Return the open reserve file, or None if it does not exist and was not created."""
@@ -260,8 +260,10 @@ class SpaceRetryingDisk:
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
     ) -> DiskFile:
-        opening = partial(self._disk.open, path, create=create, writable=writable, journal=journal)
-        file = await self.retry_while_full(opening, waits=not journal)
+        open_file = partial(
+            self._disk.open, path, create=create, writable=writable, journal=journal
+        )
+        file = await self.retry_while_full(open_file, waits=not journal)
         return _SpaceRetryingFile(file, self, waits=not journal) if writable else file
 
     async def make_directory(self, path: str) -> None:
@@ -329,8 +331,10 @@ class _SpaceRetryingFile:
         except OSError as error:
             if error.errno not in NO_SPACE_ERRNOS:
                 raise
-            again = partial(self._file.write, offset, buffers)
-            await self._disk.retry_while_full(again, sum(map(len, buffers)), waits=self._may_wait)
+            retry_write = partial(self._file.write, offset, buffers)
+            await self._disk.retry_while_full(
+                retry_write, sum(map(len, buffers)), waits=self._may_wait
+            )
 
     async def truncate(self, size: int) -> None:
         await self._disk.retry_while_full(partial(self._file.truncate, size), waits=self._may_wait)

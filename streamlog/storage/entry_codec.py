@@ -107,13 +107,13 @@ class BatchEntryCodec:
         """
         topic_id = topic_id_for_frames(group)
         if (codec := compiled_frames.codec) and (
-            run := codec.split_frames(
+            compiled_result := codec.split_frames(
                 frames, topic_id, group.partition, group.slot_bits, BatchHeader, EntryMeta
             )
         ):
-            return run
+            return compiled_result
         entries: list[EntryMeta] = []
-        parts: list[bytes] = []
+        entry_frames: list[bytes] = []
         position = 0
         expected_base = -1
         last_term = 0
@@ -130,22 +130,22 @@ class BatchEntryCodec:
                         f"topic {topic_id}, partition {group.partition}",
                     )
                 if header.slot_bits != group.slot_bits:
-                    why = f"has {header.slot_bits} slot bits, not {group.slot_bits}"
-                    raise CorruptFrame(position, why)
+                    error_message = f"has {header.slot_bits} slot bits, not {group.slot_bits}"
+                    raise CorruptFrame(position, error_message)
                 if (base := header.raft_positions()[0]) != expected_base and expected_base >= 0:
                     raise CorruptFrame(position, f"begins at {base}, not at {expected_base}")
                 if header.term < last_term or header.term == 0:
                     raise CorruptFrame(position, f"term {header.term} after {last_term}")
                 entry = entry_meta(group.group_id, frame, header)
                 entries.append(entry)
-                parts.append(frame)
+                entry_frames.append(frame)
                 position = end
                 expected_base = entry.end
                 last_term = entry.term
         except CorruptFrame as error:
-            where = f"byte {error.position} of a run of {len(frames)}"
-            raise LogCorrupt(group.group_id, where, error.detail) from error
-        return tuple(entries), tuple(parts)
+            location = f"byte {error.position} of a run of {len(frames)}"
+            raise LogCorrupt(group.group_id, location, error.detail) from error
+        return tuple(entries), tuple(entry_frames)
 
     def values(self, frames: bytes) -> Sequence[tuple[Position, bytes]]:
         """Return the offset and value of each record. Control entries are skipped.
@@ -153,7 +153,7 @@ class BatchEntryCodec:
         The frames must already have been checked, by `split` or by the log that they were read
         from. Raises LogCorrupt if a payload cannot be decoded.
         """
-        found: list[tuple[Position, bytes]] = []
+        offsets_and_values: list[tuple[Position, bytes]] = []
         for position, header in iterate_frames(frames):
             if header.control:
                 continue
@@ -168,12 +168,12 @@ class BatchEntryCodec:
                 raise LogCorrupt(
                     GroupId(header.topic_id), f"offset {header.base_offset}", str(error)
                 ) from error
-            base = header.base_offset
-            found.extend(
-                (Position(base + record.offset_delta), record.value)
+            base_offset = header.base_offset
+            offsets_and_values.extend(
+                (Position(base_offset + record.offset_delta), record.value)
                 for record in record_set.records
             )
-        return found
+        return offsets_and_values
 
 
 def cleaning_order_draft(group: GroupCreation, order: CleaningOrder, wall_ms: int) -> BatchDraft:
@@ -248,19 +248,19 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
 def _parse_control_record(
     group_id: GroupId, frame: bytes, header: BatchHeader
 ) -> tuple[Membership | None, Position | None]:
-    where = f"offset {header.base_offset}"
+    location = f"offset {header.base_offset}"
     try:
         record = batch_pb2.ControlRecord.FromString(header.payload(frame, 0))
-        known = record.type in {
+        is_known_type = record.type in {
             batch_pb2.CONTROL_TYPE_LEADER_NO_OP,
             batch_pb2.CONTROL_TYPE_MEMBERSHIP,
             batch_pb2.CONTROL_TYPE_LOG_START,
             *_LOG_STATE_PARSERS,
         }
-        if known and record.version > CONTROL_VERSION:
+        if is_known_type and record.version > CONTROL_VERSION:
             raise LogCorrupt(
                 group_id,
-                where,
+                location,
                 f"control record of type {record.type}, version {record.version}; this node "
                 f"knows up to {CONTROL_VERSION}",
             )
@@ -272,5 +272,5 @@ def _parse_control_record(
         if record.type in _LOG_STATE_PARSERS:
             _LOG_STATE_PARSERS[record.type](record.body)
     except DecodeError as error:
-        raise LogCorrupt(group_id, where, f"malformed control record: {error}") from error
+        raise LogCorrupt(group_id, location, f"malformed control record: {error}") from error
     return None, None

@@ -100,9 +100,9 @@ async def adopt_cluster(
             f"the data directory belongs to cluster {identity.cluster_id:032x}, not to "
             f"{cluster_id:032x}",
         )
-    adopted = replace(identity, cluster_id=cluster_id)
-    await write_identity(disk, adopted)
-    return adopted
+    new_identity = replace(identity, cluster_id=cluster_id)
+    await write_identity(disk, new_identity)
+    return new_identity
 
 
 async def write_identity(disk: Disk, identity: DataDirectoryIdentity) -> None:
@@ -127,10 +127,10 @@ async def load_identity(disk: Disk) -> DataDirectoryIdentity | None:
     Raises IdentityRefused if the file is damaged or has a newer version, or OSError.
     """
     try:
-        sealed = await read_sealed(disk, PATH, _MAGIC, FORMAT_VERSION)
-        if sealed is None:
+        sealed_file = await read_sealed(disk, PATH, _MAGIC, FORMAT_VERSION)
+        if sealed_file is None:
             return None
-        message = storage_pb2.NodeIdentity.FromString(sealed.content)
+        message = storage_pb2.NodeIdentity.FromString(sealed_file.content)
     except (DamagedFile, DecodeError) as error:
         raise IdentityRefused(PATH, str(error)) from error
     if message.format_version != FORMAT_VERSION:
@@ -156,22 +156,22 @@ async def find_identity_damage(disk: Disk, identity: DataDirectoryIdentity) -> s
     IdentityRefused if the path now leads to another node's directory.
     """
     try:
-        found = await load_identity(disk)
+        stored_identity = await load_identity(disk)
     except IdentityRefused as error:
         return error.reason
     except OSError as error:
         if error.errno != errno.EIO:
             raise
         return str(error)
-    if found is None:
+    if stored_identity is None:
         return "the file is gone"
-    if found.directory_id != identity.directory_id:
+    if stored_identity.directory_id != identity.directory_id:
         raise IdentityRefused(
             PATH,
-            f"the file belongs to data directory {found.directory_id:032x}, and this node runs on"
+            f"the file belongs to data directory {stored_identity.directory_id:032x}, and this node runs on"
             f" {identity.directory_id:032x}: another directory was put in its place",
         )
-    return None if found == identity else "the file is outdated"
+    return None if stored_identity == identity else "the file is outdated"
 
 
 async def mark_running(disk: Disk) -> bool:

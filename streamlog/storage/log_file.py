@@ -49,15 +49,19 @@ async def read_file_with_log_identity(
     The file must belong to the log with this `identity`, unless that is None. Raises DamagedFile,
     UnknownVersion or OSError.
     """
-    sealed = await read_sealed(disk, path, magic, LOG_FILE_VERSION)
-    if sealed is None:
+    sealed_file = await read_sealed(disk, path, magic, LOG_FILE_VERSION)
+    if sealed_file is None:
         return None
-    if sealed.version == _VERSION_WITHOUT_IDENTITY:
-        return sealed.content
-    if len(sealed.content) < _IDENTITY.size:
-        raise DamagedFile(path, f"{len(sealed.content)} bytes of content, too few")
-    high, low, topic_id, partition, group_id = _IDENTITY.unpack_from(sealed.content)
-    found = SegmentIdentity(join_128_bits(high, low), topic_id, partition, GroupId(group_id))
-    if identity not in {None, found}:
-        raise DamagedFile(path, f"belongs to {found}, not to {identity}")
-    return sealed.content[_IDENTITY.size :]
+    if sealed_file.version == _VERSION_WITHOUT_IDENTITY:
+        return sealed_file.content
+    if len(sealed_file.content) < _IDENTITY.size:
+        raise DamagedFile(path, f"{len(sealed_file.content)} bytes of content, too few")
+    cluster_id_high, cluster_id_low, topic_id, partition, group_id = _IDENTITY.unpack_from(
+        sealed_file.content
+    )
+    stored_identity = SegmentIdentity(
+        join_128_bits(cluster_id_high, cluster_id_low), topic_id, partition, GroupId(group_id)
+    )
+    if identity not in {None, stored_identity}:
+        raise DamagedFile(path, f"belongs to {stored_identity}, not to {identity}")
+    return sealed_file.content[_IDENTITY.size :]

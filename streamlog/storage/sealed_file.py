@@ -69,17 +69,20 @@ async def write_sealed(
     `prefix` is written just before the content, so that the caller need not copy a large content to
     join the two. Raises OSError.
     """
-    temporary = path + _TEMPORARY_SUFFIX
-    file = await create_or_replace(disk, temporary)
+    temporary_path = path + _TEMPORARY_SUFFIX
+    file = await create_or_replace(disk, temporary_path)
     try:
         await file.write(0, [_encode_header(magic, version, content, prefix)])
-        for at in range(-len(prefix), len(content), _WRITE_BYTES):
-            piece = prefix * (at < 0) + content[max(0, at) : at + _WRITE_BYTES]
-            await file.write(_HEAD.size + len(prefix) + at, [piece])
+        for content_position in range(-len(prefix), len(content), _WRITE_BYTES):
+            chunk = (
+                prefix * (content_position < 0)
+                + content[max(0, content_position) : content_position + _WRITE_BYTES]
+            )
+            await file.write(_HEAD.size + len(prefix) + content_position, [chunk])
         await file.sync()
     finally:
         await file.close()
-    await disk.rename(temporary, path)
+    await disk.rename(temporary_path, path)
     await disk.sync_directory(path.rpartition("/")[0])
 
 
@@ -107,9 +110,9 @@ def seal(magic: bytes, version: int, content: bytes) -> bytes:
 
 
 def _encode_header(magic: bytes, version: int, content: bytes, prefix: bytes = b"") -> bytes:
-    rest = _AFTER_CRC.pack(version, len(prefix) + len(content))
-    crc = google_crc32c.extend(google_crc32c.value(rest + prefix), content)
-    return magic + int(crc).to_bytes(4, "little") + rest
+    header_after_crc = _AFTER_CRC.pack(version, len(prefix) + len(content))
+    crc = google_crc32c.extend(google_crc32c.value(header_after_crc + prefix), content)
+    return magic + int(crc).to_bytes(4, "little") + header_after_crc
 
 
 def unseal(data: bytes, path: str, magic: bytes, version_max: int) -> SealedContent:

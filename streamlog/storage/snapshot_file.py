@@ -44,14 +44,16 @@ async def load_covering_log_start(
     errors as `load`, and LogCorrupt if there is a gap between the snapshot and the log.
     """
     try:
-        loaded = await load(disk, path, identity)
+        snapshot = await load(disk, path, identity)
     except LogCorrupt:
         if start == 0:
             return None
         raise
-    end = loaded[0].end if loaded is not None else None
-    check_reaches_log_start(end, path, identity, start, freed_by_snapshots=freed_by_snapshots)
-    return loaded
+    snapshot_end = snapshot[0].end if snapshot is not None else None
+    check_reaches_log_start(
+        snapshot_end, path, identity, start, freed_by_snapshots=freed_by_snapshots
+    )
+    return snapshot
 
 
 def check_reaches_log_start(

@@ -33,12 +33,15 @@ def encode_memberships(
 
 def decode_memberships(messages: Iterable[storage_pb2.MembershipAt]) -> MembershipsAt:
     """Convert protobuf messages to memberships."""
-    return tuple((Position(m.offset), membership_from_proto(m.membership)) for m in messages)
+    return tuple(
+        (Position(message.offset), membership_from_proto(message.membership))
+        for message in messages
+    )
 
 
 def log_start_moves_in(entries: Iterable[EntryMeta]) -> LogStartsAt:
     """Return the offset and new start of each entry that moves the log's start."""
-    return tuple((e.base, e.log_start) for e in entries if e.log_start is not None)
+    return tuple((entry.base, entry.log_start) for entry in entries if entry.log_start is not None)
 
 
 def encode_log_starts(log_starts: LogStartsAt) -> list[storage_pb2.LogStartAt]:
@@ -48,7 +51,7 @@ def encode_log_starts(log_starts: LogStartsAt) -> list[storage_pb2.LogStartAt]:
 
 def decode_log_starts(messages: Iterable[storage_pb2.LogStartAt]) -> LogStartsAt:
     """Convert protobuf messages to moves of the log's start."""
-    return tuple((Position(m.offset), Position(m.start)) for m in messages)
+    return tuple((Position(message.offset), Position(message.start)) for message in messages)
 
 
 def pending_log_starts(log_starts: LogStartsAt, start: Position) -> LogStartsAt:
@@ -63,16 +66,16 @@ def encode_terms(terms: Sequence[tuple[Term, Position]]) -> list[storage_pb2.Ter
 
 def decode_terms(messages: Iterable[storage_pb2.TermAt]) -> tuple[tuple[Term, Position], ...]:
     """Convert protobuf messages to a term table."""
-    return tuple((Term(m.term), Position(m.start_offset)) for m in messages)
+    return tuple((Term(message.term), Position(message.start_offset)) for message in messages)
 
 
 def rebase_memberships(memberships: MembershipsAt, start: Position) -> MembershipsAt:
     """Return the membership in force at `start`, followed by the later ones."""
-    in_force = memberships[0][1]
-    later: list[tuple[Position, Membership]] = []
+    membership_at_start = memberships[0][1]
+    later_memberships: list[tuple[Position, Membership]] = []
     for offset, membership in memberships[1:]:
         if offset < start:
-            in_force = membership
+            membership_at_start = membership
         else:
-            later.append((offset, membership))
-    return ((start, in_force), *later)
+            later_memberships.append((offset, membership))
+    return ((start, membership_at_start), *later_memberships)

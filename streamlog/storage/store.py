@@ -210,7 +210,7 @@ class NodeStore:
         await self._run_shielded(self._delete(group_id), f"deletion of group {group_id}")
 
     async def _delete(self, group_id: GroupId) -> None:
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        deletion_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         async with self._checkpointer.lock:
             log = self._all_logs.get(group_id)
             if log is None:
@@ -218,7 +218,7 @@ class NodeStore:
             await log.delete()
             self._logs.pop(group_id, None)
             del self._all_logs[group_id]
-            self._deletions[group_id] = done
+            self._deletions[group_id] = deletion_future
             self._checkpointer.forget_group(group_id)
             self._checkpointer.deleted_groups[group_id] = None
         try:
@@ -229,7 +229,7 @@ class NodeStore:
             log.fail(StorageFailed("writing", f"group {group_id} was deleted"))
             await self._remove_group(group_id)
         finally:
-            self._on_deletion_ended(group_id, done)
+            self._on_deletion_ended(group_id, deletion_future)
 
     async def stop(self) -> None:
         if self._stopped:
@@ -325,13 +325,13 @@ class NodeStore:
 
     async def unknown_log_directories(self) -> list[str]:
         """Return the non-empty directories that look like a Raft group's, but match no known group."""
-        found = []
+        log_directories = []
         for path in self.unknown_directories:
             with contextlib.suppress(NotADirectoryError):
                 is_group = parse_group_directory(path.rpartition("/")[2]) is not None
                 if is_group and await self._disk.list_directory(path):
-                    found.append(path)
-        return found
+                    log_directories.append(path)
+        return log_directories
 
     # For the parts of the store (LogHost).
 
@@ -348,17 +348,21 @@ class NodeStore:
         settings = self.settings
         # Check this first. A full disk causes the other conditions, and needs an operator.
         self.space.check_room(size_bytes, essential=essential)
-        pending = journal.pending_bytes + size_bytes
-        if pending > settings.pending_bytes_max:
-            raise Overloaded("queue of the journal (bytes)", pending, settings.pending_bytes_max)
-        limit = settings.unwritten_bytes_max * UNWRITTEN_FACTOR
-        if self._unwritten_bytes + size_bytes > limit:
-            raise Overloaded("queue of segment writes (bytes)", self._unwritten_bytes, limit)
-        reserve = min(settings.journal_reserve_bytes, settings.journal.file_bytes)
-        room = journal.free_bytes - pending - reserve
-        if room < reserve:
+        pending_bytes = journal.pending_bytes + size_bytes
+        if pending_bytes > settings.pending_bytes_max:
+            raise Overloaded(
+                "queue of the journal (bytes)", pending_bytes, settings.pending_bytes_max
+            )
+        unwritten_limit_bytes = settings.unwritten_bytes_max * UNWRITTEN_FACTOR
+        if self._unwritten_bytes + size_bytes > unwritten_limit_bytes:
+            raise Overloaded(
+                "queue of segment writes (bytes)", self._unwritten_bytes, unwritten_limit_bytes
+            )
+        reserve_bytes = min(settings.journal_reserve_bytes, settings.journal.file_bytes)
+        available_bytes = journal.free_bytes - pending_bytes - reserve_bytes
+        if available_bytes < reserve_bytes:
             self.request_checkpoint()
-        if room < 0:
+        if available_bytes < 0:
             journal_bytes_max = settings.journal.file_bytes * settings.journal.files_max
             raise Overloaded("journal (bytes)", journal.live_bytes, journal_bytes_max)
 
@@ -384,16 +388,19 @@ class NodeStore:
         self._unwritten_bytes += pending_bytes - self._unwritten_bytes_by_group.pop(group_id, 0)
         if pending_bytes:
             self._unwritten_bytes_by_group[group_id] = pending_bytes
-        limit = self.settings.unwritten_bytes_max
-        if self._unwritten_bytes > limit and self.appended_bytes >= self._next_write_out_at_bytes:
-            self._next_write_out_at_bytes = self.appended_bytes + limit // 8
-            excess = self._unwritten_bytes - limit // 2
-            for oldest, size in list(self._unwritten_bytes_by_group.items()):
-                if excess <= 0:
+        limit_bytes = self.settings.unwritten_bytes_max
+        if (
+            self._unwritten_bytes > limit_bytes
+            and self.appended_bytes >= self._next_write_out_at_bytes
+        ):
+            self._next_write_out_at_bytes = self.appended_bytes + limit_bytes // 8
+            excess_bytes = self._unwritten_bytes - limit_bytes // 2
+            for oldest_group_id, size_bytes in list(self._unwritten_bytes_by_group.items()):
+                if excess_bytes <= 0:
                     break
-                if oldest in self._all_logs:
-                    self._all_logs[oldest].write_soon()
-                excess -= size
+                if oldest_group_id in self._all_logs:
+                    self._all_logs[oldest_group_id].write_soon()
+                excess_bytes -= size_bytes
 
     def count_direct_append(self, size_bytes: int) -> None:
         """Count the bytes of a large append that bypassed the journal for its segment file."""
@@ -424,30 +431,32 @@ class NodeStore:
 
     async def _start(self) -> None:
         self.had_unclean_shutdown = await mark_running(self._disk)
-        recovered = await StoreRecovery(
+        recovery_result = await StoreRecovery(
             self._disk, self._journal_id, self.segment_logs, heard_lsn=self.lsn_known_to_peers
         ).run()
-        self.recovery_result = recovered
-        recovered.log_findings(unclean=self.had_unclean_shutdown)
-        self.damage.journal_has_gaps = recovered.journal_has_gaps
+        self.recovery_result = recovery_result
+        recovery_result.log_findings(unclean=self.had_unclean_shutdown)
+        self.damage.journal_has_gaps = recovery_result.journal_has_gaps
         await self.journal.open(
-            next_lsn=recovered.next_lsn,
-            previous_crc32c=recovered.last_crc32c,
-            old_sequences=recovered.journal_sequences,
-            released_below=recovered.released_below_sequence,
+            next_lsn=recovery_result.next_lsn,
+            previous_crc32c=recovery_result.last_crc32c,
+            old_sequences=recovery_result.journal_sequences,
+            released_below=recovery_result.released_below_sequence,
         )
         self._checkpointer.resume_from_checkpoint(
-            recovered.checkpoint_generation, recovered.first_file_sequence
+            recovery_result.checkpoint_generation, recovery_result.first_file_sequence
         )
-        self._checkpointer.deleted_groups.update(dict.fromkeys(recovered.deleted_groups))
-        self._checkpointer.peer_journals.update(recovered.peer_journals)
+        self._checkpointer.deleted_groups.update(dict.fromkeys(recovery_result.deleted_groups))
+        self._checkpointer.peer_journals.update(recovery_result.peer_journals)
         loop = asyncio.get_running_loop()
         self._deletions.update(
-            (group_id, loop.create_future()) for group_id in recovered.deleted_groups
+            (group_id, loop.create_future()) for group_id in recovery_result.deleted_groups
         )
-        for group in recovered.groups:
+        for group in recovery_result.groups:
             creation = group.replay.creation
-            log = GroupLog(creation, group.state, group.segments, self, lsn=recovered.next_lsn - 1)
+            log = GroupLog(
+                creation, group.state, group.segments, self, lsn=recovery_result.next_lsn - 1
+            )
             await log.open_history()
             self._all_logs[creation.group_id] = log
             self._logs[creation.group_id] = log
@@ -462,9 +471,9 @@ class NodeStore:
         self.journal.start()
         self._checkpointer.start()
         self.purger.start()
-        if recovered.journal_sequences:
+        if recovery_result.journal_sequences:
             self.request_journal_purge()  # The previous process may have left one undone.
-        if recovered.deleted_groups:
+        if recovery_result.deleted_groups:
             self.spawn(self._remove_deleted_groups(dict(self._deletions)), "remove deleted groups")
 
     async def _new_log(self, creation: GroupCreation) -> GroupLog:
@@ -479,9 +488,9 @@ class NodeStore:
             failure = StorageFailed(f"creating the log of group {group_id}", str(error))
             self.fail(failure)
             raise failure from error
-        existing = self._all_logs.get(group_id)
-        if existing is not None:
-            return existing  # A call that began at the same time was faster.
+        existing_log = self._all_logs.get(group_id)
+        if existing_log is not None:
+            return existing_log  # A call that began at the same time was faster.
         state = RaftGroupState(
             1,
             EMPTY_LOG,
@@ -508,17 +517,19 @@ class NodeStore:
             return
         self._checkpointer.deleted_groups.pop(group_id, None)
 
-    def _on_deletion_ended(self, group_id: GroupId, done: asyncio.Future[None]) -> None:
+    def _on_deletion_ended(self, group_id: GroupId, deletion_future: asyncio.Future[None]) -> None:
         del self._deletions[group_id]
-        done.set_result(None)
+        deletion_future.set_result(None)
 
-    async def _remove_deleted_groups(self, deleted: Mapping[GroupId, asyncio.Future[None]]) -> None:
+    async def _remove_deleted_groups(
+        self, deletions_by_group: Mapping[GroupId, asyncio.Future[None]]
+    ) -> None:
         """Finish the deletions that a crash interrupted."""
-        for group_id, done in deleted.items():
+        for group_id, deletion_future in deletions_by_group.items():
             try:
                 await self._remove_group(group_id)
             finally:
-                self._on_deletion_ended(group_id, done)
+                self._on_deletion_ended(group_id, deletion_future)
 
     async def _remove_install_leftovers(self, log: GroupLog) -> None:
         """Remove the copies of a log that an interrupted snapshot install left, and keep the valid one.
@@ -538,13 +549,13 @@ class NodeStore:
 
     def _on_journal_flushed(self) -> None:
         """Notify the listener, in one call, of all writes that a journal flush has made durable."""
-        written = self.journal.counters.bytes_written
-        self._checkpointer.count_written_bytes(written - self._counted_journal_bytes)
-        self._counted_journal_bytes = written
-        completed = self._completed_writes
+        written_bytes = self.journal.counters.bytes_written
+        self._checkpointer.count_written_bytes(written_bytes - self._counted_journal_bytes)
+        self._counted_journal_bytes = written_bytes
+        completed_writes = self._completed_writes
         self._completed_writes = {}
-        if completed and self._listener is not None and self._failure is None:
-            self._listener.writes_completed(list(completed.items()))
+        if completed_writes and self._listener is not None and self._failure is None:
+            self._listener.writes_completed(list(completed_writes.items()))
 
     async def _run_shielded(self, work: Coroutine[None, None, None], name: str) -> None:
         """Run `work` to completion, even if the caller is cancelled."""

@@ -107,12 +107,12 @@ class BatchValidator:
             raise invalid_field_error(
                 "record_count", draft.record_count, f"{len(records)}, as in the payload"
             )
-        first = records[0].offset_delta
-        last = records[-1].offset_delta
-        if first != 0 or last != draft.last_offset_delta:
+        first_offset_delta = records[0].offset_delta
+        last_offset_delta = records[-1].offset_delta
+        if first_offset_delta != 0 or last_offset_delta != draft.last_offset_delta:
             raise StreamlogError(
                 Reason.INVALID_BATCH,
-                f"records are numbered {first} to {last}, they must be numbered 0 to "
+                f"records are numbered {first_offset_delta} to {last_offset_delta}, they must be numbered 0 to "
                 f"{draft.last_offset_delta}",
             )
         # Subscribers receive the payload unchanged, and would mistake extra fields for the node's.
@@ -138,11 +138,11 @@ def _check_flags(flags: int) -> None:
     version = flags & VERSION_MASK
     if version != FORMAT_VERSION:
         raise invalid_field_error("format version", version, f"{FORMAT_VERSION}")
-    if flags & ~(known := KNOWN_FLAGS | DEDUPLICATE):
-        raise invalid_field_error("format_and_flags", flags, f"known flags only, {known:#x}")
-    for flag, why in _REFUSED_FLAGS:
+    if flags & ~(known_flags := KNOWN_FLAGS | DEDUPLICATE):
+        raise invalid_field_error("format_and_flags", flags, f"known flags only, {known_flags:#x}")
+    for flag, reason in _REFUSED_FLAGS:
         if flags & flag:
-            raise StreamlogError(Reason.INVALID_BATCH, f"flag {flag:#x} is set: {why}")
+            raise StreamlogError(Reason.INVALID_BATCH, f"flag {flag:#x} is set: {reason}")
     codec = flags >> CODEC_SHIFT & _CODEC_MASK
     if codec not in {CODEC_NONE, CODEC_ZSTD}:
         raise invalid_field_error("codec", codec, f"{CODEC_NONE} (none) or {CODEC_ZSTD} (zstd)")
@@ -175,6 +175,6 @@ def _check_header_ranges(draft: BatchDraft) -> None:
             raise invalid_field_error("base_sequence", draft.base_sequence, f"0 to {SEQUENCE_MAX}")
 
 
-def invalid_field_error(name: str, value: int, allowed: str) -> StreamlogError:
+def invalid_field_error(name: str, value: int, allowed_values: str) -> StreamlogError:
     """Return the INVALID_BATCH error for a field that is out of range."""
-    return StreamlogError(Reason.INVALID_BATCH, f"{name} is {value}, it must be {allowed}")
+    return StreamlogError(Reason.INVALID_BATCH, f"{name} is {value}, it must be {allowed_values}")

@@ -13,7 +13,7 @@ ResultT = TypeVar("ResultT")
 
 
 async def map_concurrently(
-    items: Iterable[ItemT],
+    arguments: Iterable[ItemT],
     work: Callable[[ItemT], Awaitable[ResultT]],
     at_once: int = DEFAULT_CONCURRENCY,
 ) -> dict[ItemT, ResultT]:
@@ -21,15 +21,15 @@ async def map_concurrently(
 
     The first error cancels the other calls. It is raised as it is, not in an ExceptionGroup.
     """
-    room = asyncio.Semaphore(at_once)
+    semaphore = asyncio.Semaphore(at_once)
 
-    async def one(item: ItemT) -> ResultT:
-        async with room:
-            return await work(item)
+    async def one(argument: ItemT) -> ResultT:
+        async with semaphore:
+            return await work(argument)
 
     try:
         async with asyncio.TaskGroup() as group:
-            tasks = {item: group.create_task(one(item)) for item in items}
+            tasks = {argument: group.create_task(one(argument)) for argument in arguments}
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
-    return {item: task.result() for item, task in tasks.items()}
+    return {argument: task.result() for argument, task in tasks.items()}

@@ -41,19 +41,19 @@ async def collect_bundle(
     """Collect a cluster's diagnostics, and return them by their file names in the ZIP archive."""
     async with Client(**connection) as client:
         async with DoctorSurvey.of(client) as survey:
-            facts = await survey.everything()
-        async with DoctorSurvey.of(client) as more:
-            names = [each.name for each in facts.topics]
-            admin = more.admin
-            topics = await more.request_each("topic", names, admin.describe_topic)
+            cluster_facts = await survey.everything()
+        async with DoctorSurvey.of(client) as extra_survey:
+            topic_names = [topic.name for topic in cluster_facts.topics]
+            admin = extra_survey.admin
+            topics = await extra_survey.request_each("topic", topic_names, admin.describe_topic)
             moves = None
             history = None
-            if facts.cluster is not None:
+            if cluster_facts.cluster is not None:
                 moves, history = await asyncio.gather(
-                    more.request("moves", admin.list_moves),
-                    more.request("traffic", admin.metric_history),
+                    extra_survey.request("moves", admin.list_moves),
+                    extra_survey.request("traffic", admin.metric_history),
                 )
-    findings = run_checks(facts)
+    findings = run_checks(cluster_facts)
     return {
         "findings.txt": report(findings) + "\n",
         "manifest.json": {
@@ -62,20 +62,20 @@ async def collect_bundle(
             "python": platform.python_version(),
             "platform": platform.platform(),
             "bootstrap": connection["bootstrap"],
-            "principal": facts.principal,
-            "not_collected": _to_dicts([*facts.gaps, *more.gaps]),
+            "principal": cluster_facts.principal,
+            "not_collected": _to_dicts([*cluster_facts.gaps, *extra_survey.gaps]),
         },
         "findings.json": _to_dicts(findings),
-        "cluster.json": facts.cluster and asdict(facts.cluster),
-        "nodes.json": _to_dicts(facts.health_reports),
-        "replicas.json": _to_dicts(facts.stored.values()),
+        "cluster.json": cluster_facts.cluster and asdict(cluster_facts.cluster),
+        "nodes.json": _to_dicts(cluster_facts.health_reports),
+        "replicas.json": _to_dicts(cluster_facts.stored.values()),
         "topics.json": [
-            asdict(topic) | {"config": {each.key: each.value for each in topic.config}}
+            asdict(topic) | {"config": {setting.key: setting.value for setting in topic.config}}
             for topic in topics.values()
         ],
         "moves.json": _to_dicts(moves or ()),
-        "groups.json": _to_dicts(facts.groups),
-        "queues.json": _to_dicts(facts.queues),
+        "groups.json": _to_dicts(cluster_facts.groups),
+        "queues.json": _to_dicts(cluster_facts.queues),
         "traffic.json": _to_dicts(history or ()),
     }
 
@@ -84,27 +84,27 @@ def _to_dicts(descriptions: Any) -> list[dict[str, Any]]:
     def kept(fields: list[tuple[str, Any]]) -> dict[str, Any]:
         return {name: value for name, value in fields if name not in _OMITTED_FIELDS}
 
-    return [asdict(each, dict_factory=kept) for each in descriptions]
+    return [asdict(description, dict_factory=kept) for description in descriptions]
 
 
 def log_tail(path: Path) -> str:
     """Return the last whole lines of a log, which may be a pipe: `--log <(journalctl -u streamlog)`."""
     try:
         with path.open("rb") as file:
-            data = file.read(4_096)
-            if b"\0" in data:  # Every file that holds records has a null byte near its start.
+            tail = file.read(4_096)
+            if b"\0" in tail:  # Every file that holds records has a null byte near its start.
                 raise CommandFailed(f"--log {path} is not text; give a node's log", EXIT_USAGE)
             if file.seekable():
                 file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_BYTES_MAX))
-                data = file.read(LOG_BYTES_MAX)
+                tail = file.read(LOG_BYTES_MAX)
             else:
-                while more := file.read(LOG_BYTES_MAX):
-                    data = (data + more)[-LOG_BYTES_MAX:]
+                while chunk := file.read(LOG_BYTES_MAX):
+                    tail = (tail + chunk)[-LOG_BYTES_MAX:]
     except OSError as error:
         raise CommandFailed(f"--log {path}: {error.strerror}", EXIT_USAGE) from error
-    if len(data) == LOG_BYTES_MAX:
-        data = data.partition(b"\n")[2]
-    return data.decode(errors="backslashreplace")
+    if len(tail) == LOG_BYTES_MAX:
+        tail = tail.partition(b"\n")[2]
+    return tail.decode(errors="backslashreplace")
 
 
 def read_redacted_settings(path: Path) -> dict[str, str]:

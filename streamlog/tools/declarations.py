@@ -34,36 +34,36 @@ class DeclarationMismatch(NamedTuple):
 
 
 def declaration_options_of(
-    existing: Exchange | MessagingQueue | MessagingBinding,
+    entity: Exchange | MessagingQueue | MessagingBinding,
 ) -> dict[str, Any]:
     """Return an existing exchange, queue or binding as keyword arguments of its `Admin` declaration."""
-    if isinstance(existing, Exchange):
-        return asdict(existing) | {"exchange_type": existing.type}
-    return asdict(existing)
+    if isinstance(entity, Exchange):
+        return asdict(entity) | {"exchange_type": entity.type}
+    return asdict(entity)
 
 
 def find_mismatches(
-    kind: str, existing: Mapping[str, Any], wanted: Mapping[str, Any]
+    kind: str, existing_options: Mapping[str, Any], requested_options: Mapping[str, Any]
 ) -> list[DeclarationMismatch]:
-    """Return the options of an existing exchange or queue that differ from the `wanted` ones.
+    """Return the options of an existing exchange or queue that differ from the requested ones.
 
-    Only the options in `wanted` are compared. Its `arguments`, such as `x-max-length`, are compared one
+    Only the options in `requested_options` are compared. Its `arguments`, such as `x-max-length`, are compared one
     by one, by their effect. So an argument without an effect is ignored, and a queue's missing argument
     equals its default.
     """
 
     def effective_values(options: Mapping[str, Any]) -> dict[str, object]:
-        values = {name: options[name] for name in wanted}
+        values = {name: options[name] for name in requested_options}
         arguments = values.pop("arguments", {})
         if kind == "queue":
             return values | queue_options(serialize_arguments(arguments)).by_argument_name()
         return values | {name: arguments.get(name) for name in EXCHANGE_ARGUMENTS}
 
-    wanted_values = effective_values(wanted)
+    requested_values = effective_values(requested_options)
     return [
-        DeclarationMismatch(name, value, wanted_values[name])
-        for name, value in effective_values(existing).items()
-        if value != wanted_values[name]
+        DeclarationMismatch(name, value, requested_values[name])
+        for name, value in effective_values(existing_options).items()
+        if value != requested_values[name]
     ]
 
 

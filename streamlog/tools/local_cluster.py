@@ -63,8 +63,8 @@ def free_ports(count: int) -> list[int]:
     Raises CommandFailed if no such ports are found.
     """
     for _ in range(PORT_ATTEMPTS):
-        first = PORTS.start + secrets.randbelow(len(PORTS) - count)
-        ports = list(range(first, first + count))
+        first_port = PORTS.start + secrets.randbelow(len(PORTS) - count)
+        ports = list(range(first_port, first_port + count))
         if all(map(_is_port_free, ports)):
             return ports
     raise CommandFailed(f"no {count} consecutive ports of {PORTS.start} to {PORTS.stop} are free")
@@ -168,12 +168,12 @@ class LocalCluster:
         """
         login = "SharedAccessKeyName=RootManageSharedAccessKey;SharedAccessKey=SAS_KEY_VALUE"
         signature = "SharedAccessSignature sr=any&sig=API_KEY&se=4102444800&skn=any"
-        rest = (
+        credentials = (
             f"SharedAccessSignature={signature}"
             if self.secure
             else f"{login};UseDevelopmentEmulator=true"
         )
-        return f"Endpoint={self.urls(SERVICEBUS)[1]};{rest}"
+        return f"Endpoint={self.urls(SERVICEBUS)[1]};{credentials}"
 
     def _protocol_of(self, listener: str) -> ListenerProtocol:
         return PROTOCOLS[listener].with_tls if self.secure else PROTOCOLS[listener]
@@ -218,7 +218,7 @@ class LocalCluster:
 
     def pids(self) -> list[int]:
         """Return the process ids of the running nodes."""
-        return [p.pid for p in self._processes.values() if p.poll() is None]
+        return [process.pid for process in self._processes.values() if process.poll() is None]
 
     def exit_code(self, node: int) -> int | None:
         """Return the node's exit code, or None while it is running."""
@@ -267,14 +267,18 @@ class LocalCluster:
 
         Listeners that this process's environment already names are kept.
         """
-        own = ",".join(
+        node_listeners = ",".join(
             f"{name}={self._protocol_of(name).name}@{addresses[node]}"
             for name, addresses in {"kafka": self.kafka, **self.listeners}.items()
             if addresses
         )
         return (
-            {LISTENERS_VARIABLE: f"{own},{os.environ.get(LISTENERS_VARIABLE, '')}".rstrip(",")}
-            if own
+            {
+                LISTENERS_VARIABLE: f"{node_listeners},{os.environ.get(LISTENERS_VARIABLE, '')}".rstrip(
+                    ","
+                )
+            }
+            if node_listeners
             else {}
         )
 
@@ -284,16 +288,16 @@ class LocalCluster:
 
     def _unused_addresses(self, first_port: int | None) -> dict[int, str]:
         """Return an address for each node that neither this cluster nor another process uses."""
-        chosen: dict[int, str] = {}
+        addresses_by_node: dict[int, str] = {}
         for node in self.addresses:
             port = first_port + node - 1 if first_port else free_ports(1)[0]
             while not _is_port_free(port) or f"{HOST}:{port}" in (
                 *self._all_addresses(),
-                *chosen.values(),
+                *addresses_by_node.values(),
             ):
                 (port,) = free_ports(1)
-            chosen[node] = f"{HOST}:{port}"
-        return chosen
+            addresses_by_node[node] = f"{HOST}:{port}"
+        return addresses_by_node
 
     def _refuse_ports_in_use(self) -> None:
         """Raise CommandFailed if one of the cluster's ports is in use.
@@ -347,19 +351,19 @@ class LocalCluster:
 
         network = GrpcConnector(tls=TlsFiles(self.ca_file)) if self.secure else NodeNetwork()
         deadline = asyncio.get_running_loop().time() + START_TIMEOUT_S
-        waiting = list(self._processes)
-        while waiting:
-            for node in list(waiting):
+        unready_nodes = list(self._processes)
+        while unready_nodes:
+            for node in list(unready_nodes):
                 if self.exit_code(node) is not None:
                     raise CommandFailed(self.how_it_ended(node))
                 if await serves(network, self.addresses[node], HEALTH_TIMEOUT_MS):
-                    waiting.remove(node)
-            if waiting and asyncio.get_running_loop().time() > deadline:
+                    unready_nodes.remove(node)
+            if unready_nodes and asyncio.get_running_loop().time() > deadline:
                 raise CommandFailed(
-                    f"node {waiting[0]} is not ready after {START_TIMEOUT_S:.0f} s;"
-                    f"{self._end_of_log(waiting[0])}"
+                    f"node {unready_nodes[0]} is not ready after {START_TIMEOUT_S:.0f} s;"
+                    f"{self._end_of_log(unready_nodes[0])}"
                 )
-            if waiting:
+            if unready_nodes:
                 await asyncio.sleep(HEALTH_PAUSE_S)
 
     def how_it_ended(self, node: int) -> str:
@@ -368,7 +372,7 @@ class LocalCluster:
 
     def spawn(self, node: int) -> None:
         """Start the process of a node that is not running, without waiting for it."""
-        voters = [n for n in self.addresses if n <= CONTROLLERS_MAX]
+        voters = [node_id for node_id in self.addresses if node_id <= CONTROLLERS_MAX]
         with self.log_of(node).open("ab") as log:
             self._processes[node] = subprocess.Popen(
                 [
@@ -380,7 +384,7 @@ class LocalCluster:
                     f"--node-id={node}",
                     f"--bind={self.addresses[node]}",
                     f"--operations-bind={self.operations[node]}",
-                    f"--controllers={','.join(f'{n}@{self.addresses[n]}' for n in voters)}",
+                    f"--controllers={','.join(f'{voter_id}@{self.addresses[voter_id]}' for voter_id in voters)}",
                     *(["--bootstrap"] if node in voters else []),
                     "--stop-with-input",
                 ],

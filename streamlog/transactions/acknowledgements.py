@@ -47,57 +47,77 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
 
     async def send(self, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
         """Send acknowledgements to their queue once. The call may be repeated. Raises StreamlogError."""
-        to = await self._partition_of(request.queue)
-        return await self._calls.call(to, _METHOD, request, pb.AcknowledgeResponse)
+        coordinator_partition = await self._partition_of(request.queue)
+        return await self._calls.call(
+            coordinator_partition, _METHOD, request, pb.AcknowledgeResponse
+        )
 
     async def _serve_acknowledge(
-        self, at: LocalPartition, request: pb.AcknowledgeRequest
+        self, partition: LocalPartition, request: pb.AcknowledgeRequest
     ) -> pb.AcknowledgeResponse:
-        queue = await self._local_coordinator(at).running_queue(request.queue)
+        queue = await self._local_coordinator(partition).running_queue(request.queue)
         writer = request.writer
-        ids = await queue.message_ids_of(request.receipts[:])
+        message_ids = await queue.message_ids_of(request.receipts[:])
         serial = (
-            await self._internal_transactions.join(at, writer) if request.HasField("writer") else 0
+            await self._internal_transactions.join(partition, writer)
+            if request.HasField("writer")
+            else 0
         )
         group = queue.stream_group
-        rows = [
-            group.pending.message_id_of(id_from_proto(each)) if group else None
-            for each in request.entries
+        entry_message_ids = [
+            group.pending.message_id_of(id_from_proto(entry_id)) if group else None
+            for entry_id in request.entries
         ]
-        ids += [range(row, row + 1) for row in rows if row is not None]
+        message_ids += [
+            range(message_id, message_id + 1)
+            for message_id in entry_message_ids
+            if message_id is not None
+        ]
         # Of two clients that acknowledge an entry, the second must be told that it was not pending.
-        counted = queue.staging.staged_ids(writer.producer.producer_id) if rows else set()
-        were_pending = [row is not None and row not in counted for row in rows]
+        ids_staged_by_others = (
+            queue.staging.staged_ids(writer.producer.producer_id) if entry_message_ids else set()
+        )
+        were_pending = [
+            message_id is not None and message_id not in ids_staged_by_others
+            for message_id in entry_message_ids
+        ]
         try:
             if serial:
-                staged = Staged(transactional_id=writer.transactional_id, serial=serial)
+                staged_acks = Staged(transactional_id=writer.transactional_id, serial=serial)
                 queue.staging.stage(
-                    writer.producer.producer_id, staged, ids, queue.workers.current_time()
+                    writer.producer.producer_id,
+                    staged_acks,
+                    message_ids,
+                    queue.workers.current_time(),
                 )
             else:
-                queue.acknowledge(ids)
+                queue.acknowledge(message_ids)
         finally:  # A deposed coordinator could refuse for no reason.
             await queue.workers.commits.wait_for_commit()
         return pb.AcknowledgeResponse(were_pending=were_pending)
 
-    async def apply_marker(self, at: LocalPartition, marker: pb.MarkerRequest) -> None:
-        coordinator = self._local_coordinator(at)
-        if not (names := _queues_awaiting_marker(coordinator, marker)):
+    async def apply_marker(self, partition: LocalPartition, marker: pb.MarkerRequest) -> None:
+        coordinator = self._local_coordinator(partition)
+        if not (queue_names := _queues_awaiting_marker(coordinator, marker)):
             # This change is refused, but only after a majority has all the earlier ones.
             await coordinator.execute(QueueChange(head=QueueHead(revision=2)))
-        while names := names or _queues_awaiting_marker(coordinator, marker):
-            ended = (_apply_marker(coordinator, name, marker) for name in names)
-            for failure in await asyncio.gather(*ended, return_exceptions=True):
+        while queue_names := queue_names or _queues_awaiting_marker(coordinator, marker):
+            marker_calls = (_apply_marker(coordinator, name, marker) for name in queue_names)
+            for failure in await asyncio.gather(*marker_calls, return_exceptions=True):
                 if failure is not None:
                     raise failure
-            names = []
+            queue_names = []
 
     def staged_transactions(self) -> Iterator[StagedTransaction]:
-        for each in self._coordinators.coordinators():
-            at = each.group.creation.topic_id, each.group.creation.partition
-            for queue in each.leader_state().running.values() if each.is_leading else ():
-                for producer_id, staged in queue.staging.by_producer.items():
-                    yield StagedTransaction(at, staged.transactional_id, producer_id, staged.serial)
+        for coordinator in self._coordinators.coordinators():
+            partition_id = coordinator.group.creation.topic_id, coordinator.group.creation.partition
+            for queue in (
+                coordinator.leader_state().running.values() if coordinator.is_leading else ()
+            ):
+                for producer_id, staged_acks in queue.staging.by_producer.items():
+                    yield StagedTransaction(
+                        partition_id, staged_acks.transactional_id, producer_id, staged_acks.serial
+                    )
 
 
 def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
@@ -106,15 +126,21 @@ def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequ
     Only transactions of the marker's producer count. Acknowledgements that a queue has not committed
     yet are included.
     """
-    key = marker.producer_id
-    running = coordinator.leader_state().running.values()
-    found = [(q.name, q.staging.by_producer[key]) for q in running if key in q.staging.by_producer]
-    found += [
-        (name, Staged.FromString(stored.staged[key]))
-        for name, stored in coordinator.state.items()
-        if key in stored.staged
+    producer_id = marker.producer_id
+    running_queues = coordinator.leader_state().running.values()
+    acks_per_queue = [
+        (queue.name, queue.staging.by_producer[producer_id])
+        for queue in running_queues
+        if producer_id in queue.staging.by_producer
     ]
-    return sorted({name for name, staged in found if staged.serial <= marker.serial})
+    acks_per_queue += [
+        (name, Staged.FromString(stored_queue.staged[producer_id]))
+        for name, stored_queue in coordinator.state.items()
+        if producer_id in stored_queue.staged
+    ]
+    return sorted(
+        {name for name, staged_acks in acks_per_queue if staged_acks.serial <= marker.serial}
+    )
 
 
 async def _apply_marker(coordinator: QueueCoordinator, name: str, marker: pb.MarkerRequest) -> None:

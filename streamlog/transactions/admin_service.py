@@ -73,31 +73,37 @@ class TransactionAdminService:
         self, call: IncomingCall, request: pb.ListTransactionsRequest
     ) -> pb.ListTransactionsResponse:
         """Return a page of transactions. This does not create `__transactions` if it is missing."""
-        size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+        page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
         response = pb.ListTransactionsResponse()
         token = decode_token(request.page_token, "ListTransactions") or "0/0/"
-        if (start := _PAGE_TOKEN.fullmatch(token)) is None:
-            why = f"page_token {request.page_token[:100]!r} was not returned by ListTransactions"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if (token_match := _PAGE_TOKEN.fullmatch(token)) is None:
+            error_message = (
+                f"page_token {request.page_token[:100]!r} was not returned by ListTransactions"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         if (topic := self._transactions.topic.known_topic) is None:
             return response
         page_request = PageRequest(
-            bucket=int(start[2]), after=start[3], include_idle=request.include_idle
+            bucket=int(token_match[2]), after=token_match[3], include_idle=request.include_idle
         )
-        for number in range(int(start[1]), len(topic.partitions)):
-            page_request.limit = size - len(response.transactions)
+        for partition_number in range(int(token_match[1]), len(topic.partitions)):
+            page_request.limit = page_size - len(response.transactions)
             page = await self._inspector.list_page(
-                (topic.topic_id, number), page_request, owner_of(call)
+                (topic.topic_id, partition_number), page_request, owner_of(call)
             )
             response.transactions.extend(page.transactions)
-            if len(response.transactions) == size:
-                last = page.transactions[-1].transactional_id
-                response.next_page_token = encode_token(f"{number}/{page.bucket}/{last}")
+            if len(response.transactions) == page_size:
+                last_id = page.transactions[-1].transactional_id
+                response.next_page_token = encode_token(
+                    f"{partition_number}/{page.bucket}/{last_id}"
+                )
                 return response
             page_request.bucket = 0
             page_request.after = ""
-        lost = self._lost_summaries(await self._inspector.find())
-        response.transactions.extend(e for e in lost if call.permit.allows(e.transactional_id))
+        lost_summaries = self._lost_summaries(await self._inspector.find())
+        response.transactions.extend(
+            summary for summary in lost_summaries if call.permit.allows(summary.transactional_id)
+        )
         return response
 
     async def describe(
@@ -116,135 +122,168 @@ class TransactionAdminService:
         the coordinator, as after a forced recovery. Raises UNKNOWN_TRANSACTIONAL_ID, or
         INVALID_TRANSACTION_STATE if the transaction is being committed.
         """
-        name = request.transactional_id
-        found = await self._find_transactions(name)
+        transactional_id = request.transactional_id
+        search_result = await self._find_transactions(transactional_id)
         response = pb.AbortTransactionResponse(
-            before=self._build_description(name, found, owner_of(call))
+            before=self._build_description(transactional_id, search_result, owner_of(call))
         )
-        entry = found.entries.get(name)
+        entry = search_result.entries.get(transactional_id)
         # A running transaction must not commit once one of its own parts has been aborted.
-        is_wanted = any(each.belongs_to(entry) for each in found.lost) or (
+        should_abort = any(part.belongs_to(entry) for part in search_result.lost) or (
             not request.lost_only and entry is not None and request.serial in {0, entry.serial}
         )
-        if entry is not None and is_wanted and entry.phase is Phase.COMMITTING and not found.lost:
+        if (
+            entry is not None
+            and should_abort
+            and entry.phase is Phase.COMMITTING
+            and not search_result.lost
+        ):
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_STATE,
-                f"the transaction of {name!r} is committed, so it cannot be aborted any more; it ends"
+                f"the transaction of {transactional_id!r} is committed, so it cannot be aborted any more; it ends"
                 " as soon as all its partitions and groups have leaders",
             )
-        response.aborted = entry is not None and is_wanted and entry.phase is Phase.OPEN
+        response.aborted = entry is not None and should_abort and entry.phase is Phase.OPEN
         if request.validate_only:
             return response
         if response.aborted:
             assert entry is not None
             assert entry.writer is not None
             interrupt = self._transactions.writes.interrupt
-            response.aborted = await interrupt(name, entry.writer.producer_id, entry.serial)
-            if found.lost and not response.aborted:  # Its producer has just ended it, either way.
-                why = f"the transaction of {name!r} has ended meanwhile; try again"
-                raise StreamlogError(Reason.CONCURRENT_TRANSACTIONS, why, retry_after_ms=20)
-        endings = [
-            partial(self._send_marker, each, _is_known_committed(each, entry))
-            for each in found.lost
+            response.aborted = await interrupt(
+                transactional_id, entry.writer.producer_id, entry.serial
+            )
+            if (
+                search_result.lost and not response.aborted
+            ):  # Its producer has just ended it, either way.
+                error_message = (
+                    f"the transaction of {transactional_id!r} has ended meanwhile; try again"
+                )
+                raise StreamlogError(
+                    Reason.CONCURRENT_TRANSACTIONS, error_message, retry_after_ms=20
+                )
+        marker_calls = [
+            partial(self._send_marker, part, _is_known_committed(part, entry))
+            for part in search_result.lost
         ]
-        failures = await gather_bounded(endings, MARKERS_AT_ONCE)
+        failures = await gather_bounded(marker_calls, MARKERS_AT_ONCE)
         if (failure := next(filter(None, failures), None)) is not None:
             raise StreamlogError(
                 Reason.REQUEST_TIMED_OUT,
-                f"the lost transaction of {name!r} may still be open in"
+                f"the lost transaction of {transactional_id!r} may still be open in"
                 f" {sum(map(bool, failures))} of {len(failures)} places ({failure.message}); abort it"
                 " again",
             )
         return response
 
-    async def _send_marker(self, place: TransactionPart, commit: bool) -> StreamlogError | None:
+    async def _send_marker(
+        self, transaction_part: TransactionPart, commit: bool
+    ) -> StreamlogError | None:
         marker = MarkerRequest(
-            producer_id=place.producer_id, serial=place.serial, committed=commit, group=place.group
+            producer_id=transaction_part.producer_id,
+            serial=transaction_part.serial,
+            committed=commit,
+            group=transaction_part.group,
         )
         try:
-            await self._calls.call(place.partition, markers.MARKER_METHOD, marker, MarkerResponse)
+            await self._calls.call(
+                transaction_part.partition, markers.MARKER_METHOD, marker, MarkerResponse
+            )
         except StreamlogError as error:
             return error
         return None
 
-    async def _find_transactions(self, name: str) -> TransactionSearchResult:
-        self._transactions.check_id(name)
+    async def _find_transactions(self, transactional_id: str) -> TransactionSearchResult:
+        self._transactions.check_id(transactional_id)
         if self._transactions.topic.known_topic is not None:
-            found = await self._inspector.find(name)
-            if found.entries or found.lost:
-                return found
+            search_result = await self._inspector.find(transactional_id)
+            if search_result.entries or search_result.lost:
+                return search_result
         raise StreamlogError(
             Reason.UNKNOWN_TRANSACTIONAL_ID,
-            f"the transactional id {name!r} is not known: it was never used, or has expired",
+            f"the transactional id {transactional_id!r} is not known: it was never used, or has expired",
         )
 
     def _build_description(
-        self, name: str, found: TransactionSearchResult, owner: Owner | None
+        self, transactional_id: str, search_result: TransactionSearchResult, owner: Owner | None
     ) -> pb.DescribeTransactionResponse:
-        entry = found.entries.get(name)
-        member = partial(self._describe_member, owner)
+        entry = search_result.entries.get(transactional_id)
+        describe_member = partial(self._describe_member, owner)
         response = pb.DescribeTransactionResponse(
-            unchecked_partition_count=found.unchecked_partitions
+            unchecked_partition_count=search_result.unchecked_partitions
         )
         if entry is None:
-            response.transaction.CopyFrom(self._lost_summaries(found)[0])
+            response.transaction.CopyFrom(self._lost_summaries(search_result)[0])
         else:
             response.transaction.CopyFrom(summary_of(entry, self._clock.wall_ms()))
-            firsts = {
-                place.partition: opening.first_offset
-                for place, opening in found.openings.items()
-                if place.belongs_to(entry)
+            first_offsets = {
+                part.partition: open_transaction.first_offset
+                for part, open_transaction in search_result.openings.items()
+                if part.belongs_to(entry)
             }
             response.members.extend(
-                member(at, "", firsts.get(at)) for at in sorted(entry.partitions)
+                describe_member(partition_id, "", first_offsets.get(partition_id))
+                for partition_id in sorted(entry.partitions)
             )
-            response.members.extend(member((0, 0), group, None) for group in sorted(entry.groups))
-        for place in sorted(found.lost, key=lambda each: (each.group, each.partition)):
-            lost = member(place.partition, place.group, found.openings[place].first_offset)
-            lost.lost, lost.commits = True, _is_known_committed(place, entry)
-            response.members.append(lost)
+            response.members.extend(
+                describe_member((0, 0), group, None) for group in sorted(entry.groups)
+            )
+        for lost_part in sorted(search_result.lost, key=lambda part: (part.group, part.partition)):
+            lost_member = describe_member(
+                lost_part.partition, lost_part.group, search_result.openings[lost_part].first_offset
+            )
+            lost_member.lost, lost_member.commits = True, _is_known_committed(lost_part, entry)
+            response.members.append(lost_member)
         return response
 
     def _describe_member(
-        self, owner: Owner | None, at: PartitionId, group: str, first_offset: int | None
+        self, owner: Owner | None, partition_id: PartitionId, group: str, first_offset: int | None
     ) -> pb.TransactionMember:
         """Describe a partition or a consumer group of a transaction.
 
         Its name is left out if the caller may not describe that topic or group.
         """
-        hidden = partial(why_owner_denied, self._view, owner, Operation.DESCRIBE)
+        why_denied = partial(why_owner_denied, self._view, owner, Operation.DESCRIBE)
         if group:
-            return pb.TransactionMember(group="" if hidden(ResourceType.GROUP, group) else group)
-        if (topic := self._view.topic_by_id(at[0])) is None or hidden(
+            return pb.TransactionMember(
+                group="" if why_denied(ResourceType.GROUP, group) else group
+            )
+        if (topic := self._view.topic_by_id(partition_id[0])) is None or why_denied(
             ResourceType.TOPIC, topic.name
         ):
             return pb.TransactionMember()
-        return pb.TransactionMember(topic=topic.name, partition=at[1], first_offset=first_offset)
+        return pb.TransactionMember(
+            topic=topic.name, partition=partition_id[1], first_offset=first_offset
+        )
 
-    def _lost_summaries(self, found: TransactionSearchResult) -> list[pb.TransactionSummary]:
+    def _lost_summaries(
+        self, search_result: TransactionSearchResult
+    ) -> list[pb.TransactionSummary]:
         """Summarize each transactional id with open transactions that its coordinator does not know."""
-        by_id: dict[str, list[TransactionPart]] = {}
-        for place in sorted(found.lost, key=lambda each: found.openings[each].began_at_ms):
-            by_id.setdefault(place.transactional_id, []).append(place)
+        parts_by_id: dict[str, list[TransactionPart]] = {}
+        for lost_part in sorted(
+            search_result.lost, key=lambda part: search_result.openings[part].began_at_ms
+        ):
+            parts_by_id.setdefault(lost_part.transactional_id, []).append(lost_part)
         now_ms = self._clock.wall_ms()
         return [
             pb.TransactionSummary(
-                transactional_id=name,
+                transactional_id=transactional_id,
                 state=pb.TRANSACTION_STATE_LOST,
-                producer_id=places[0].producer_id,
-                serial=places[0].serial,
-                open_ms=max(1, now_ms - found.openings[places[0]].began_at_ms),
-                partition_count=len(places) - _group_count(places),
-                group_count=_group_count(places),
+                producer_id=parts[0].producer_id,
+                serial=parts[0].serial,
+                open_ms=max(1, now_ms - search_result.openings[parts[0]].began_at_ms),
+                partition_count=len(parts) - _group_count(parts),
+                group_count=_group_count(parts),
             )
-            for name, places in by_id.items()
+            for transactional_id, parts in parts_by_id.items()
         ]
 
 
-def _group_count(places: Iterable[TransactionPart]) -> int:
-    return sum(bool(each.group) for each in places)
+def _group_count(transaction_parts: Iterable[TransactionPart]) -> int:
+    return sum(bool(part.group) for part in transaction_parts)
 
 
-def _is_known_committed(place: TransactionPart, entry: Entry | None) -> bool:
-    """Return whether the coordinator's state shows that the transaction open at `place` committed."""
-    return entry is not None and place.belongs_to(entry) and entry.phase.is_commit
+def _is_known_committed(transaction_part: TransactionPart, entry: Entry | None) -> bool:
+    """Return whether the coordinator's state shows that the transaction open at `transaction_part` committed."""
+    return entry is not None and transaction_part.belongs_to(entry) and entry.phase.is_commit

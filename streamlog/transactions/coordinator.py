@@ -92,8 +92,8 @@ class _LeaderState:
     def end(self, reason: Exception) -> None:
         del reason
         self.pause.end()
-        for each in self.active.values():
-            each.finish()
+        for transaction in self.active.values():
+            transaction.finish()
 
 
 class TransactionCoordinator(
@@ -129,13 +129,13 @@ class TransactionCoordinator(
     ) -> Producer:
         """Give a transactional id to a new producer instance, once its last transaction has ended."""
         if name.startswith(NODE_TRANSACTIONAL_ID_PREFIX):
-            why = f"transactional ids that begin with {NODE_TRANSACTIONAL_ID_PREFIX!r} are reserved for the nodes"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        most_ms = self._settings.current.transaction_max_timeout_ms
-        if not 1 <= timeout_ms <= most_ms:
+            error_message = f"transactional ids that begin with {NODE_TRANSACTIONAL_ID_PREFIX!r} are reserved for the nodes"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+        max_timeout_ms = self._settings.current.transaction_max_timeout_ms
+        if not 1 <= timeout_ms <= max_timeout_ms:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_TIMEOUT,
-                f"the transaction timeout is {timeout_ms} ms, and must be from 1 to {most_ms} ms,"
+                f"the transaction timeout is {timeout_ms} ms, and must be from 1 to {max_timeout_ms} ms,"
                 " which is the nodes' transaction.max.timeout.ms",
             )
         return await self.take_over(name, timeout_ms, user, resumes)
@@ -168,10 +168,10 @@ class TransactionCoordinator(
         await self._wait_for_markers(name)
         if connected_ms is not None and not self.is_connection_outdated(name, connected_ms):
             # An End that is decided after this command must already find its connection outdated.
-            leading = self.leader_state()
+            leader_state = self.leader_state()
             entry = self.state.get(name)
             if entry is not None and entry.producer == producer:
-                leading.newest_connection_ms[name] = connected_ms
+                leader_state.newest_connection_ms[name] = connected_ms
         command = AddToTransaction(
             name,
             self._now_ms(),
@@ -222,12 +222,14 @@ class TransactionCoordinator(
 
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
-        marked = self._serial_with_stored_markers(name)
-        ended = await self._run_command(
-            EndTransaction(name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked)
+        marked_serial = self._serial_with_stored_markers(name)
+        next_producer = await self._run_command(
+            EndTransaction(
+                name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked_serial
+            )
         )
         await self._wait_for_markers(name)
-        return cast("Producer", ended)
+        return cast("Producer", next_producer)
 
     # Requests of operators.
 
@@ -236,12 +238,12 @@ class TransactionCoordinator(
 
         The transactions whose markers are all stored are first recorded as ended.
         """
-        delayed = [
-            self._run_command(CompleteTransaction(name, self._now_ms(), active.serial))
-            for name, active in self.leader_state().active.items()
-            if active.markers_stored.is_set()
+        completions = [
+            self._run_command(CompleteTransaction(name, self._now_ms(), transaction.serial))
+            for name, transaction in self.leader_state().active.items()
+            if transaction.markers_stored.is_set()
         ]
-        await asyncio.gather(*delayed, return_exceptions=True)  # Their own tasks try again.
+        await asyncio.gather(*completions, return_exceptions=True)  # Their own tasks try again.
         return await self.read(lambda state: state)
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> Phase | None:
@@ -282,13 +284,13 @@ class TransactionCoordinator(
 
     async def wait_for_commits(self) -> None:
         """Return once all commits that were accepted before the call have their markers stored."""
-        leading = self.leader_state()
+        leader_state = self.leader_state()
         # This command changes nothing, but it is decided after those that are queued.
         await self._run_command(CompleteTransaction("", self._now_ms(), 0))
         for entry in self.active_transactions():
             if entry.phase is Phase.COMMITTING:
                 await self._require_markers_stored(entry.transactional_id)
-        if self.leader_state() is not leading:
+        if self.leader_state() is not leader_state:
             raise self.not_leader_error()
 
     async def resume_commits(self, cut_id: int) -> None:
@@ -297,42 +299,46 @@ class TransactionCoordinator(
         Raise an error if the pause has not lasted, because it timed out or the leader changed. A commit
         may then have been accepted meanwhile.
         """
-        leading = self.leader_state()
-        if leading.pause.cut_id != cut_id:
+        leader_state = self.leader_state()
+        if leader_state.pause.cut_id != cut_id:
             raise leader_unavailable_error(
                 "a transaction coordinator could not stay paused for the whole cut"
             )
-        leading.pause.end()
+        leader_state.pause.end()
         await self.read(lambda _: None)
-        if self.leader_state() is not leading:
+        if self.leader_state() is not leader_state:
             raise self.not_leader_error()
 
     # Hooks of Coordinator.
 
     def create_leader_state(self) -> _LeaderState:
-        leading = _LeaderState(self._expire_unused_ids)
+        leader_state = _LeaderState(self._expire_unused_ids)
         for entry in self.state:
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
-                self._track_transaction(leading, entry, entry.timeout_ms - elapsed_ms)
+                self._track_transaction(leader_state, entry, entry.timeout_ms - elapsed_ms)
             if entry.writer == entry.producer:
                 # The producer may have added to its transaction on a connection to another node.
-                leading.newest_connection_ms[entry.transactional_id] = self._clock.monotonic_ms()
-        return leading
+                leader_state.newest_connection_ms[entry.transactional_id] = (
+                    self._clock.monotonic_ms()
+                )
+        return leader_state
 
     def update_leader_state(
-        self, leading: _LeaderState, records: Sequence[Record], state: TransactionTable
+        self, leader_state: _LeaderState, records: Sequence[Record], state: TransactionTable
     ) -> None:
         for name in dict.fromkeys(record.transactional_id for record in records):
             entry = state.get(name)
-            active = leading.active.get(name)
+            transaction = leader_state.active.get(name)
             is_active = entry is not None and entry.phase.is_active
-            if active is not None and not (is_active and entry and entry.serial == active.serial):
-                leading.active.pop(name).finish()
+            if transaction is not None and not (
+                is_active and entry and entry.serial == transaction.serial
+            ):
+                leader_state.active.pop(name).finish()
             if is_active and entry is not None:
-                self._track_transaction(leading, entry, entry.timeout_ms)
+                self._track_transaction(leader_state, entry, entry.timeout_ms)
             if entry is None:
-                leading.newest_connection_ms.pop(name, None)
+                leader_state.newest_connection_ms.pop(name, None)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         report_failure(failure)
@@ -342,34 +348,38 @@ class TransactionCoordinator(
 
     # Driving transactions to their end.
 
-    def _track_transaction(self, leading: _LeaderState, entry: Entry, left_ms: float) -> None:
+    def _track_transaction(
+        self, leader_state: _LeaderState, entry: Entry, remaining_ms: float
+    ) -> None:
         """Make sure that an active transaction has a task that drives it to its end.
 
         Wake that task if the transaction's commit or abort is decided.
         """
         name = entry.transactional_id
-        if (active := leading.active.get(name)) is None:
-            active = leading.active[name] = _ActiveTransaction(entry.serial)
-            active.task = self._tasks.start(
-                self._drive_to_completion(name, active, left_ms), "transaction"
+        if (transaction := leader_state.active.get(name)) is None:
+            transaction = leader_state.active[name] = _ActiveTransaction(entry.serial)
+            transaction.task = self._tasks.start(
+                self._drive_to_completion(name, transaction, remaining_ms), "transaction"
             )
         if entry.phase.is_ending:
-            active.is_decided.set()
+            transaction.is_decided.set()
 
     async def _drive_to_completion(
-        self, name: str, active: _ActiveTransaction, left_ms: float
+        self, name: str, transaction: _ActiveTransaction, remaining_ms: float
     ) -> None:
         """Abort a transaction at its timeout unless it has ended, send its markers, and complete it."""
-        if not await _is_set_within(active.is_decided, left_ms / 1_000):
-            await self._retry_until_done(InterruptTransaction(name, self._now_ms(), active.serial))
-            await active.is_decided.wait()
+        if not await _is_set_within(transaction.is_decided, remaining_ms / 1_000):
+            await self._retry_until_done(
+                InterruptTransaction(name, self._now_ms(), transaction.serial)
+            )
+            await transaction.is_decided.wait()
         entry = self.state.get(name)
         assert entry is not None
         self._count_outcome(entry)
         await self._send_markers(entry)
-        active.markers_stored.set()
+        transaction.markers_stored.set()
         await asyncio.sleep(COMPLETE_DELAY_S)  # The next transaction cancels this task.
-        await self._retry_until_done(CompleteTransaction(name, self._now_ms(), active.serial))
+        await self._retry_until_done(CompleteTransaction(name, self._now_ms(), transaction.serial))
 
     def _count_outcome(self, entry: Entry) -> None:
         if entry.phase is Phase.COMMITTING:
@@ -394,17 +404,22 @@ class TransactionCoordinator(
     async def _expire_unused_ids(self) -> None:
         if (now_ms := self._deletion_time_ms()) is None:
             return
-        unused_ms = self._settings.current.transactional_id_expiration_ms
-        due: list[ExpireTransactionalId] = []
+        expiration_ms = self._settings.current.transactional_id_expiration_ms
+        expire_commands: list[ExpireTransactionalId] = []
         for bucket in self.state.buckets:
             await asyncio.sleep(0)
-            due += [
-                ExpireTransactionalId(name, now_ms, unused_ms)
+            expire_commands += [
+                ExpireTransactionalId(name, now_ms, expiration_ms)
                 for name, entry in bucket.items()
-                if machine.is_expired(entry, now_ms, unused_ms)
+                if machine.is_expired(entry, now_ms, expiration_ms)
             ]
-        for first in range(0, len(due), EXPIRED_AT_ONCE):
-            await asyncio.gather(*map(self._retry_until_done, due[first : first + EXPIRED_AT_ONCE]))
+        for batch_start in range(0, len(expire_commands), EXPIRED_AT_ONCE):
+            await asyncio.gather(
+                *map(
+                    self._retry_until_done,
+                    expire_commands[batch_start : batch_start + EXPIRED_AT_ONCE],
+                )
+            )
 
     # Helpers.
 
@@ -420,15 +435,19 @@ class TransactionCoordinator(
 
     async def _wait_for_markers(self, name: str) -> bool:
         """Wait briefly for the markers of an ending transaction. Return False if some are missing."""
-        active = None if self._leader_state is None else self._leader_state.active.get(name)
-        if active is None or not active.is_decided.is_set():
+        transaction = None if self._leader_state is None else self._leader_state.active.get(name)
+        if transaction is None or not transaction.is_decided.is_set():
             return True
-        return await _is_set_within(active.markers_stored, MARKER_WAIT_S)
+        return await _is_set_within(transaction.markers_stored, MARKER_WAIT_S)
 
     def _serial_with_stored_markers(self, name: str) -> int | None:
         """Return the serial of an id's ending transaction if all its markers are stored, or else None."""
-        active = None if self._leader_state is None else self._leader_state.active.get(name)
-        return active.serial if active is not None and active.markers_stored.is_set() else None
+        transaction = None if self._leader_state is None else self._leader_state.active.get(name)
+        return (
+            transaction.serial
+            if transaction is not None and transaction.markers_stored.is_set()
+            else None
+        )
 
     async def _require_markers_stored(self, name: str) -> None:
         if not await self._wait_for_markers(name):

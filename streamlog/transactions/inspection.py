@@ -124,23 +124,27 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
 
     async def find(self, name: str = "") -> TransactionSearchResult:
         """Find the open transactions of one transactional id, or of all."""
-        openings, unchecked = await self._search_open_transactions(name)
+        open_transactions, unchecked_count = await self._search_open_transactions(name)
         entries = await self._fetch_entries(
-            [name] if name else (p.transactional_id for p in openings)
+            [name] if name else (part.transactional_id for part in open_transactions)
         )
-        awaited = {
-            key: frozenset((*entry.partitions, *entry.groups)) for key, entry in entries.items()
+        members_by_id = {
+            transactional_id: frozenset((*entry.partitions, *entry.groups))
+            for transactional_id, entry in entries.items()
         }
-        lost = [
-            each
-            for each in openings
-            if not each.belongs_to(entries.get(each.transactional_id))
-            or (each.group or each.partition) not in awaited[each.transactional_id]
+        lost_parts = [
+            part
+            for part in open_transactions
+            if not part.belongs_to(entries.get(part.transactional_id))
+            or (part.group or part.partition) not in members_by_id[part.transactional_id]
         ]
-        if lost:
-            openings, unchecked = await self._search_open_transactions(name)
+        if lost_parts:
+            open_transactions, unchecked_count = await self._search_open_transactions(name)
         return TransactionSearchResult(
-            openings, entries, [each for each in lost if each in openings], unchecked
+            open_transactions,
+            entries,
+            [part for part in lost_parts if part in open_transactions],
+            unchecked_count,
         )
 
     async def _fetch_entries(self, names: Iterable[str]) -> dict[str, Entry]:
@@ -148,13 +152,17 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         for name in dict.fromkeys(names):
             names_by_coordinator.setdefault(await self._partition_of(name), []).append(name)
         entries: dict[str, Entry] = {}
-        for to, some in names_by_coordinator.items():
-            for first in range(0, len(some), ENTRIES_AT_ONCE):
-                request = pb.EntriesRequest(transactional_ids=some[first : first + ENTRIES_AT_ONCE])
-                for each in (
-                    await self._call_coordinator(to, _ENTRIES, request, pb.EntriesResponse)
+        for coordinator_partition, transactional_ids in names_by_coordinator.items():
+            for batch_start in range(0, len(transactional_ids), ENTRIES_AT_ONCE):
+                request = pb.EntriesRequest(
+                    transactional_ids=transactional_ids[batch_start : batch_start + ENTRIES_AT_ONCE]
+                )
+                for entry_proto in (
+                    await self._call_coordinator(
+                        coordinator_partition, _ENTRIES, request, pb.EntriesResponse
+                    )
                 ).entries:
-                    entries[each.transactional_id] = mapping.entry_from_proto(each)
+                    entries[entry_proto.transactional_id] = mapping.entry_from_proto(entry_proto)
         return entries
 
     async def _search_open_transactions(
@@ -165,11 +173,11 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         Also return the number of partitions for which no leader answered.
         """
         partitions = await self._all_partitions()
-        one_of_each: dict[NodeId | None, PartitionId] = {}
+        partition_by_leader: dict[NodeId | None, PartitionId] = {}
         for count, partition in enumerate(partitions, start=1):
             await _yield_periodically(count)
-            one_of_each.setdefault(self._calls.leader_of(partition), partition)
-        one_of_each.pop(None, None)
+            partition_by_leader.setdefault(self._calls.leader_of(partition), partition)
+        partition_by_leader.pop(None, None)
 
         async def ask(to: PartitionId) -> pb.SearchResponse:
             with suppress(StreamlogError, TimeoutError):
@@ -178,53 +186,59 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
                     return await self._calls.call(to, _SEARCH, request, pb.SearchResponse)
             return pb.SearchResponse()
 
-        answers = await asyncio.gather(*map(ask, one_of_each.values()))
-        openings = {
+        responses = await asyncio.gather(*map(ask, partition_by_leader.values()))
+        open_transactions = {
             TransactionPart(
-                o.transactional_id, o.producer_id, o.serial, (o.topic_id, o.partition), o.group
-            ): o
-            for answer in answers
-            for o in answer.openings
+                transaction.transactional_id,
+                transaction.producer_id,
+                transaction.serial,
+                (transaction.topic_id, transaction.partition),
+                transaction.group,
+            ): transaction
+            for response in responses
+            for transaction in response.openings
         }
-        return openings, max(0, len(partitions) - sum(each.partition_count for each in answers))
+        return open_transactions, max(
+            0, len(partitions) - sum(response.partition_count for response in responses)
+        )
 
     async def _all_partitions(self) -> list[PartitionId]:
-        found: list[PartitionId] = []
+        partition_ids: list[PartitionId] = []
         for count, topic in enumerate(self._view.topics(), start=1):
             await _yield_periodically(count)
-            found += [(topic.topic_id, number) for number in range(len(topic.partitions))]
-        return found
+            partition_ids += [(topic.topic_id, number) for number in range(len(topic.partitions))]
+        return partition_ids
 
     # Answers to other nodes.
 
     async def _serve_entries(
-        self, at: LocalPartition, request: pb.EntriesRequest
+        self, partition: LocalPartition, request: pb.EntriesRequest
     ) -> pb.EntriesResponse:
-        state = await self._local_coordinator(at).current_state()
+        state = await self._local_coordinator(partition).current_state()
         response = pb.EntriesResponse()
         for entry in filter(None, map(state.get, request.transactional_ids)):
             mapping.entry_to_proto(entry, response.entries.add())
         return response
 
     async def _serve_page(
-        self, at: LocalPartition, request: pb.PageRequest, owner: Owner | None
+        self, partition: LocalPartition, request: pb.PageRequest, owner: Owner | None
     ) -> pb.PageResponse:
-        buckets = (await self._local_coordinator(at).current_state()).buckets
+        buckets = (await self._local_coordinator(partition).current_state()).buckets
         response = pb.PageResponse()
         now_ms = self._clock.wall_ms()
         kind = ResourceType.TRANSACTIONAL_ID
-        for number in range(request.bucket, len(buckets)):
-            after = request.after if number == request.bucket else ""
-            for name, entry in sorted(buckets[number].items()):
-                is_wanted = name > after and (request.include_idle or entry.phase.is_active)
-                if is_wanted and not why_owner_denied(
+        for bucket_index in range(request.bucket, len(buckets)):
+            after_id = request.after if bucket_index == request.bucket else ""
+            for name, entry in sorted(buckets[bucket_index].items()):
+                should_list = name > after_id and (request.include_idle or entry.phase.is_active)
+                if should_list and not why_owner_denied(
                     self._view, owner, Operation.DESCRIBE, kind, name
                 ):
                     response.transactions.append(summary_of(entry, now_ms))
                     if len(response.transactions) == request.limit:
-                        response.bucket = number
+                        response.bucket = bucket_index
                         return response
-            if buckets[number]:
+            if buckets[bucket_index]:
                 await asyncio.sleep(0)
         return response
 
@@ -232,24 +246,32 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         self, _: LocalPartition, request: pb.SearchRequest
     ) -> pb.SearchResponse:
         response = pb.SearchResponse()
-        oldest = _OldestOpenTransactions(request.transactional_id)
-        for count, key in enumerate(await self._all_partitions(), start=1):
+        oldest_transactions = _OldestOpenTransactions(request.transactional_id)
+        for count, partition_id in enumerate(await self._all_partitions(), start=1):
             await _yield_periodically(count)
             with suppress(StreamlogError):
-                if await self._search_partition(key, oldest):
+                if await self._search_partition(partition_id, oldest_transactions):
                     response.partition_count += 1
-        response.openings.extend(oldest.sorted())
+        response.openings.extend(oldest_transactions.sorted())
         return response
 
-    async def _search_partition(self, key: PartitionId, oldest: _OldestOpenTransactions) -> bool:
-        """Add a partition's open transactions to `oldest`. Return False unless this node leads it."""
-        partition = self._partitions.find(*key)
+    async def _search_partition(
+        self, partition_id: PartitionId, oldest_transactions: _OldestOpenTransactions
+    ) -> bool:
+        """Add a partition's open transactions to `oldest_transactions`. Return False unless this node leads it."""
+        partition = self._partitions.find(*partition_id)
         if not (partition.is_leader and partition.group.is_established_leader):
             return False
-        for each in partition.transactions.table().open.values():
-            offset = partition.creation.offset_at(each.position)
-            place = TransactionPart(each.transactional_id, each.producer_id, each.serial, key, "")
-            oldest.add(place, each.began_at_ms, offset)
+        for transaction in partition.transactions.table().open.values():
+            offset = partition.creation.offset_at(transaction.position)
+            part = TransactionPart(
+                transaction.transactional_id,
+                transaction.producer_id,
+                transaction.serial,
+                partition_id,
+                "",
+            )
+            oldest_transactions.add(part, transaction.began_at_ms, offset)
         if partition.transactions.table().open:
             await asyncio.sleep(0)
         if (coordinator := self._groups.coordinator(partition.creation.group_id)) is None:
@@ -258,11 +280,15 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
             return False
         for count, group in enumerate(coordinator.state.groups.values(), start=1):
             await _yield_periodically(count)
-            for one in group.staged:
-                place = TransactionPart(
-                    one.transactional_id, one.producer_id, one.serial, key, group.name
+            for staged_offsets in group.staged:
+                part = TransactionPart(
+                    staged_offsets.transactional_id,
+                    staged_offsets.producer_id,
+                    staged_offsets.serial,
+                    partition_id,
+                    group.name,
                 )
-                oldest.add(place, one.staged_at_ms, 0)
+                oldest_transactions.add(part, staged_offsets.staged_at_ms, 0)
         return True
 
 
@@ -284,16 +310,16 @@ class _OldestOpenTransactions:
     def sorted(self) -> list[pb.Opening]:
         return [
             pb.Opening(
-                transactional_id=place.transactional_id,
-                producer_id=place.producer_id,
-                serial=place.serial,
-                topic_id=place.partition[0],
-                partition=place.partition[1],
-                group=place.group,
+                transactional_id=part.transactional_id,
+                producer_id=part.producer_id,
+                serial=part.serial,
+                topic_id=part.partition[0],
+                partition=part.partition[1],
+                group=part.group,
                 first_offset=first_offset,
                 began_at_ms=-negative_ms,
             )
-            for negative_ms, place, first_offset in sorted(self._heap, reverse=True)
+            for negative_ms, part, first_offset in sorted(self._heap, reverse=True)
         ]
 
 

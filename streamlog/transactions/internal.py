@@ -66,8 +66,8 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
 
     async def commit(self, writer: pb.Writer) -> pb.Writer:
         """Commit a producer's transaction, and return the producer id and epoch for its next one."""
-        to = await self._partition_of(name := writer.transactional_id)
-        producer = await self._calls.call(to, _COMMIT, writer, pb.Producer)
+        coordinator_partition = await self._partition_of(name := writer.transactional_id)
+        producer = await self._calls.call(coordinator_partition, _COMMIT, writer, pb.Producer)
         return pb.Writer(transactional_id=name, producer=producer)
 
     async def join(self, at: LocalPartition, writer: pb.Writer) -> int:
@@ -85,22 +85,33 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         That happens after a forced recovery, for example.
         """
         now_ms = self._clock.monotonic_ms()
-        waiting = self.participants.values()
-        found = [each for participant in waiting for each in participant.staged_transactions()]
-        self._first_seen_ms = {each: self._first_seen_ms.get(each, now_ms) for each in found}
-        for to, name, producer_id, serial in [
-            each for each, at_ms in self._first_seen_ms.items() if now_ms > at_ms + LOST_AFTER_MS
+        participants = self.participants.values()
+        staged_transactions = [
+            transaction
+            for participant in participants
+            for transaction in participant.staged_transactions()
+        ]
+        self._first_seen_ms = {
+            transaction: self._first_seen_ms.get(transaction, now_ms)
+            for transaction in staged_transactions
+        }
+        for partition_id, name, producer_id, serial in [
+            transaction
+            for transaction, first_seen_ms in self._first_seen_ms.items()
+            if now_ms > first_seen_ms + LOST_AFTER_MS
         ]:
             with suppress(StreamlogError):
                 if (
-                    answer := await self._transactional_writes.request_abort(
+                    response := await self._transactional_writes.request_abort(
                         name, producer_id, serial
                     )
                 ).is_unknown:
                     marker = pb.MarkerRequest(
-                        producer_id=producer_id, serial=serial, committed=answer.is_committed
+                        producer_id=producer_id, serial=serial, committed=response.is_committed
                     )
-                    await self._calls.call(to, markers.MARKER_METHOD, marker, pb.MarkerResponse)
+                    await self._calls.call(
+                        partition_id, markers.MARKER_METHOD, marker, pb.MarkerResponse
+                    )
 
     async def _admit_append(self, partition: LocalPartition, request: AppendRequest) -> None:
         producer = Producer(request.producer_id, request.epoch)
@@ -108,14 +119,16 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
             partition, TransactionWriter(request.transactional_id, producer, True)
         )
 
-    async def _serve_begin(self, at: LocalPartition, request: pb.BeginRequest) -> pb.Producer:
-        producer = await self._local_coordinator(at).take_over(
+    async def _serve_begin(
+        self, partition: LocalPartition, request: pb.BeginRequest
+    ) -> pb.Producer:
+        producer = await self._local_coordinator(partition).take_over(
             request.transactional_id, request.timeout_ms
         )
         return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)
 
-    async def _serve_commit(self, at: LocalPartition, writer: pb.Writer) -> pb.Producer:
-        producer = await self._local_coordinator(at).end_transaction(
+    async def _serve_commit(self, partition: LocalPartition, writer: pb.Writer) -> pb.Producer:
+        producer = await self._local_coordinator(partition).end_transaction(
             writer.transactional_id, _producer_of(writer), commit=True, new_epoch=True
         )
         return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)

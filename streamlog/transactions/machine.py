@@ -181,7 +181,7 @@ class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Reco
 
     def snapshot(self, state: TransactionTable) -> bytes:
         message = pb.TransactionSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
-        for entry in sorted(state, key=lambda each: each.transactional_id):
+        for entry in sorted(state, key=lambda entry: entry.transactional_id):
             mapping.entry_to_proto(entry, message.entries.add())
         return message.SerializeToString(deterministic=True)
 
@@ -214,12 +214,16 @@ def require_current_producer(
             f"the transaction of {transactional_id!r} was aborted, by an operator or because it took"
             f" longer than its timeout of {entry.timeout_ms} ms: nothing of it counts",
         )
-    why = "has a newer producer: stop this one, and give each running producer an id of its own"
+    explanation = (
+        "has a newer producer: stop this one, and give each running producer an id of its own"
+    )
     if producer == entry.predecessor:
-        why = "has ended this epoch: continue with the epoch that the coordinator returned last"
+        explanation = (
+            "has ended this epoch: continue with the epoch that the coordinator returned last"
+        )
     raise StreamlogError(
         Reason.PRODUCER_FENCED,
-        f"the transactional id {transactional_id!r} {why}",
+        f"the transactional id {transactional_id!r} {explanation}",
         {"producer_epoch": str(entry.producer.epoch)},
     )
 
@@ -241,13 +245,13 @@ def require_added_to_transaction(
 
 
 def _decide_first_init(state: TransactionTable, command: InitProducer) -> CommandDecision[Record]:
-    used = sum(state.ids_per_user.values())
-    held = state.ids_per_user.get(command.user, 0)
-    if not shares.available_to_user(IDS_MAX, used, held):
+    total_id_count = sum(state.ids_per_user.values())
+    user_id_count = state.ids_per_user.get(command.user, 0)
+    if not shares.available_to_user(IDS_MAX, total_id_count, user_id_count):
         raise StreamlogError(
             Reason.TOO_MANY_TRANSACTIONAL_IDS,
-            f"this coordinator has {used} of at most {IDS_MAX} transactional ids"
-            f"{shares.describe_user_share(command.user, held)}: reuse ids, or lower transactional.id.expiration.ms",
+            f"this coordinator has {total_id_count} of at most {IDS_MAX} transactional ids"
+            f"{shares.describe_user_share(command.user, user_id_count)}: reuse ids, or lower transactional.id.expiration.ms",
         )
     if command.spare_id is None:
         raise ProducerIdNeeded
@@ -293,20 +297,22 @@ def _next_committers(entry: Entry) -> tuple[Producer, ...]:
 def _decide_add(entry: Entry, command: AddToTransaction) -> CommandDecision[Record]:
     _check_not_ending(entry)
     partitions, groups = _not_yet_added(entry, command.partitions, command.groups)
-    for count, most, noun in (
+    for count, limit, noun in (
         (len(entry.partitions) + len(partitions), PARTITIONS_MAX, "partitions"),
         (len(entry.groups) + len(groups), GROUPS_MAX, "consumer groups"),
     ):
-        if count > most:
-            why = f"the transaction would have {count} {noun}, and at most {most} are allowed"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if count > limit:
+            error_message = (
+                f"the transaction would have {count} {noun}, and at most {limit} are allowed"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     if entry.phase is not Phase.OPEN:
-        begun = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
-        return CommandDecision((begun,), begun.serial)
+        new_entry = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
+        return CommandDecision((new_entry,), new_entry.serial)
     if not (partitions or groups):
         return CommandDecision((), entry.serial)
-    extended = Extended(entry.transactional_id, partitions, groups)
-    return CommandDecision((extended,), entry.serial)
+    extension_record = Extended(entry.transactional_id, partitions, groups)
+    return CommandDecision((extension_record,), entry.serial)
 
 
 def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision[Record]:
@@ -395,10 +401,14 @@ def _next_transaction(entry: Entry, command: AddToTransaction | EndTransaction) 
 def _not_yet_added(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> tuple[tuple[tuple[int, int], ...], tuple[str, ...]]:
-    known = frozenset(entry.partitions) if len(partitions) > 1 else entry.partitions
+    existing_partitions = frozenset(entry.partitions) if len(partitions) > 1 else entry.partitions
     return (
-        tuple(each for each in dict.fromkeys(partitions) if each not in known),
-        tuple(each for each in dict.fromkeys(groups) if each not in entry.groups),
+        tuple(
+            partition
+            for partition in dict.fromkeys(partitions)
+            if partition not in existing_partitions
+        ),
+        tuple(group for group in dict.fromkeys(groups) if group not in entry.groups),
     )
 
 

@@ -40,7 +40,7 @@ class TransactionParticipant(Protocol):
     ordinary partition, and so gets the marker with the outcome.
     """
 
-    async def apply_marker(self, at: LocalPartition, marker: MarkerRequest) -> None:
+    async def apply_marker(self, partition: LocalPartition, marker: MarkerRequest) -> None:
         """Commit or abort the work that waits at a partition for the marker's transaction.
 
         Return once the outcome is stored, or it is certain that no such work exists.
@@ -91,8 +91,8 @@ class TransactionMarkers:
         pause_s = FIRST_RETRY_S
         while partition is None or not self._is_topic_deleted(partition[0]):
             with suppress(StreamlogError):
-                to = partition or await self._partition_of_group(marker.group)
-                await self._calls.call(to, MARKER_METHOD, marker, MarkerResponse)
+                target_partition = partition or await self._partition_of_group(marker.group)
+                await self._calls.call(target_partition, MARKER_METHOD, marker, MarkerResponse)
                 return
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, RETRY_S_MAX)

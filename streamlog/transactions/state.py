@@ -111,41 +111,44 @@ class TransactionTable:
     def with_record(self, record: Record) -> TransactionTable:
         """Return the state after a record."""
         name = record.transactional_id
-        before = self.get(name)
-        place = _bucket_of(name)
-        bucket = dict(self.buckets[place])
-        holdings = self.ids_per_user
+        previous_entry = self.get(name)
+        bucket_index = _bucket_of(name)
+        bucket = dict(self.buckets[bucket_index])
+        id_counts_by_user = self.ids_per_user
         match record:
             case Entry():
                 bucket[name] = record
-                if before is None:
-                    holdings = _with_adjusted_id_count(holdings, record.user, 1)
+                if previous_entry is None:
+                    id_counts_by_user = _with_adjusted_id_count(id_counts_by_user, record.user, 1)
             case Extended():
-                if before is not None:
+                if previous_entry is not None:
                     bucket[name] = replace(
-                        before,
-                        partitions=before.partitions + record.partitions,
-                        groups=before.groups + record.groups,
+                        previous_entry,
+                        partitions=previous_entry.partitions + record.partitions,
+                        groups=previous_entry.groups + record.groups,
                     )
             case Expired():
-                if before is not None:
+                if previous_entry is not None:
                     del bucket[name]
-                    holdings = _with_adjusted_id_count(holdings, before.user, -1)
+                    id_counts_by_user = _with_adjusted_id_count(
+                        id_counts_by_user, previous_entry.user, -1
+                    )
             case _:
                 assert_never(record)
         return TransactionTable(
-            (*self.buckets[:place], bucket, *self.buckets[place + 1 :]), holdings
+            (*self.buckets[:bucket_index], bucket, *self.buckets[bucket_index + 1 :]),
+            id_counts_by_user,
         )
 
     @classmethod
     def from_entries(cls, entries: Iterator[Entry]) -> TransactionTable:
         """Build the state from entries with distinct ids."""
         buckets: list[dict[str, Entry]] = [{} for _ in range(BUCKETS)]
-        holdings: dict[str, int] = {}
+        id_counts_by_user: dict[str, int] = {}
         for entry in entries:
             buckets[_bucket_of(entry.transactional_id)][entry.transactional_id] = entry
-            holdings[entry.user] = holdings.get(entry.user, 0) + 1
-        return cls(tuple(buckets), holdings)
+            id_counts_by_user[entry.user] = id_counts_by_user.get(entry.user, 0) + 1
+        return cls(tuple(buckets), id_counts_by_user)
 
 
 def _bucket_of(transactional_id: str) -> int:
@@ -153,8 +156,10 @@ def _bucket_of(transactional_id: str) -> int:
     return (zlib.crc32(transactional_id.encode()) >> 16) % BUCKETS
 
 
-def _with_adjusted_id_count(holdings: Mapping[str, int], user: str, more: int) -> Mapping[str, int]:
-    changed = {**holdings, user: holdings.get(user, 0) + more}
-    if not changed[user]:
-        del changed[user]
-    return changed
+def _with_adjusted_id_count(
+    id_counts_by_user: Mapping[str, int], user: str, delta: int
+) -> Mapping[str, int]:
+    new_counts = {**id_counts_by_user, user: id_counts_by_user.get(user, 0) + delta}
+    if not new_counts[user]:
+        del new_counts[user]
+    return new_counts

@@ -100,10 +100,14 @@ class TransactionCoordinators(CoordinatorSet[TransactionCoordinator]):
     def check_id(self, name: str) -> None:
         """Raise StreamlogError unless the cluster has transactions and the id is valid."""
         state = self._cluster.view.state
-        needed = cluster_version.VERSION_WITH_TRANSACTIONS
-        if (has := state.cluster_version if state is not None else 0) < needed:
-            why = cluster_version.version_needed_message("transactions", needed, has)
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
+        required_version = cluster_version.VERSION_WITH_TRANSACTIONS
+        if (
+            current_version := state.cluster_version if state is not None else 0
+        ) < required_version:
+            error_message = cluster_version.version_needed_message(
+                "transactions", required_version, current_version
+            )
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
         if not (1 <= len(name) <= ID_CHARACTERS_MAX and name.isprintable()):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -140,17 +144,21 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         """
         name, producer, _ = writer
         if not partition.transactions.is_open(name, producer.producer_id, producer.epoch):
-            asker = pb.TopicPartition(topic_id=partition.topic_id, partition=partition.number)
-            marked = partition.transactions.coordinator_queries.latest_marker_serial(
+            topic_partition = pb.TopicPartition(
+                topic_id=partition.topic_id, partition=partition.number
+            )
+            marked_serial = partition.transactions.coordinator_queries.latest_marker_serial(
                 producer.producer_id
             )
-            request = pb.JoinRequest(partitions=[asker], marked_serial=marked)
-            question = partial(self._ask_coordinator, writer, request)
-            await partition.transactions.begin(name, producer.producer_id, producer.epoch, question)
+            request = pb.JoinRequest(partitions=[topic_partition], marked_serial=marked_serial)
+            ask_coordinator = partial(self._ask_coordinator, writer, request)
+            await partition.transactions.begin(
+                name, producer.producer_id, producer.epoch, ask_coordinator
+            )
 
     async def stage_offsets(
         self,
-        at: LocatedCoordinator[GroupCoordinator],
+        located_coordinator: LocatedCoordinator[GroupCoordinator],
         writer: TransactionWriter,
         command: StageOffsets,
         check: Callable[[], None] | None = None,
@@ -162,13 +170,15 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         method may also raise GroupError.
         """
         producer_id = writer.producer.producer_id
-        question = partial(
+        ask_coordinator = partial(
             self._ask_coordinator, writer, pb.JoinRequest(groups=[command.caller.group])
         )
-        serial = await at.partition.transactions.coordinator_queries.ask(producer_id, question)
+        serial = await located_coordinator.partition.transactions.coordinator_queries.ask(
+            producer_id, ask_coordinator
+        )
         if check is not None:
             check()
-        await at.coordinator.stage_offsets(
+        await located_coordinator.coordinator.stage_offsets(
             replace(
                 command,
                 producer_id=producer_id,
@@ -186,19 +196,21 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         question = partial(self._ask_coordinator, writer, pb.JoinRequest(partitions=[asker]))
         return await at.transactions.coordinator_queries.ask(writer.producer.producer_id, question)
 
-    async def abort(self, partition: LocalPartition, found: OpenTransaction) -> None:
+    async def abort(self, partition: LocalPartition, transaction: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
         The transaction's coordinator aborts it in all its partitions. If the coordinator sends no
         marker, this partition ends the transaction by itself. If the transaction turns out to be
         committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
         """
-        answer = await self.request_abort(found.transactional_id, found.producer_id, found.serial)
-        await partition.transactions.end_abandoned(found, commit=answer.is_committed)
-        if answer.is_committed:
+        response = await self.request_abort(
+            transaction.transactional_id, transaction.producer_id, transaction.serial
+        )
+        await partition.transactions.end_abandoned(transaction, commit=response.is_committed)
+        if response.is_committed:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_STATE,
-                f"the transaction of {found.transactional_id!r} is committed, so it was completed"
+                f"the transaction of {transaction.transactional_id!r} is committed, so it was completed"
                 " instead of aborted",
             )
 
@@ -209,8 +221,10 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
     async def request_abort(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
         """Ask a coordinator to abort a transaction, and return what it knows about the outcome."""
         request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
-        to = await self._partition_of(name)
-        return await self._call_coordinator(to, _ABANDON, request, pb.AbandonResponse)
+        coordinator_partition = await self._partition_of(name)
+        return await self._call_coordinator(
+            coordinator_partition, _ABANDON, request, pb.AbandonResponse
+        )
 
     async def _ask_coordinator(self, writer: TransactionWriter, request: pb.JoinRequest) -> int:
         name, producer, request.add = writer
@@ -218,8 +232,10 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         request.transactional_id = name
         request.producer.producer_id = producer.producer_id
         request.producer.epoch = producer.epoch
-        to = await self._partition_of(name)
-        return (await self._call_coordinator(to, _JOIN, request, pb.JoinResponse)).serial
+        coordinator_partition = await self._partition_of(name)
+        return (
+            await self._call_coordinator(coordinator_partition, _JOIN, request, pb.JoinResponse)
+        ).serial
 
     async def _serve_join(
         self, partition: LocalPartition, request: pb.JoinRequest
@@ -231,7 +247,10 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         serial = await (coordinator.add_to_transaction if request.add else confirm)(
             request.transactional_id,
             Producer(request.producer.producer_id, request.producer.epoch),
-            [(each.topic_id, each.partition) for each in request.partitions],
+            [
+                (topic_partition.topic_id, topic_partition.partition)
+                for topic_partition in request.partitions
+            ],
             list(request.groups),
         )
         return pb.JoinResponse(serial=serial)

@@ -28,4 +28,6 @@ class StickyAssignor:
         if any(subscriber.topics != topics for subscriber in subscribers):
             return assign_heterogeneous(subscribers, partition_counts, previous)
         counts = {topic_id: partition_counts[topic_id] for topic_id in topics}
-        return assign_homogeneous([s.member_id for s in subscribers], counts, previous)
+        return assign_homogeneous(
+            [subscriber.member_id for subscriber in subscribers], counts, previous
+        )

@@ -83,32 +83,36 @@ class _AssignmentBuilder:
         Topics with the fewest subscribers are handled first.
         """
         for topic_id in sorted(
-            self._subscribers_by_topic, key=lambda t: (len(self._subscribers_by_topic[t]), t)
+            self._subscribers_by_topic,
+            key=lambda topic: (len(self._subscribers_by_topic[topic]), topic),
         ):
-            least = [
+            load_heap = [
                 (self._load_by_member[member], member)
                 for member in self._subscribers_by_topic[topic_id]
             ]
-            heapq.heapify(least)
+            heapq.heapify(load_heap)
             for number in range(self._partition_counts[topic_id]):
                 if TopicPartition(topic_id, PartitionNumber(number)) in self._kept_partitions:
                     continue
-                load, member = least[0]
+                load, member = load_heap[0]
                 self._assign_partition(member, topic_id, number)
-                heapq.heapreplace(least, (load + 1, member))
+                heapq.heapreplace(load_heap, (load + 1, member))
 
     def balance(self) -> None:
         """Pass partitions from busier to idler members, until the loads cannot get more even."""
-        moved = True
-        while moved:
-            moved = False
-            settled: dict[int, None] = {}
+        has_moved = True
+        while has_moved:
+            has_moved = False
+            settled_members: dict[int, None] = {}
             heaviest_first = sorted(
-                range(len(self._load_by_member)), key=lambda m: (-self._load_by_member[m], m)
+                range(len(self._load_by_member)),
+                key=lambda member: (-self._load_by_member[member], member),
             )
             for member in heaviest_first:
-                while member not in settled and self._shed_one_partition(member, settled):
-                    moved = True
+                while member not in settled_members and self._shed_one_partition(
+                    member, settled_members
+                ):
+                    has_moved = True
 
     def result(self) -> Assignment:
         """Return the partitions of each member."""
@@ -125,36 +129,36 @@ class _AssignmentBuilder:
         self._partitions_by_member[member].setdefault(topic_id, []).append(number)
         self._load_by_member[member] += 1
 
-    def _shed_one_partition(self, start: int, settled: dict[int, None]) -> bool:
+    def _shed_one_partition(self, start: int, settled_members: dict[int, None]) -> bool:
         """Relieve the member `start` of one partition, in favour of a member with at least two fewer.
 
         Each member on the shortest path between the two takes one partition and passes on another. If
         there is no such path, return False. The visited members that have no more partitions than `start`
-        cannot have such a path either, so they are added to `settled`.
+        cannot have such a path either, so they are added to `settled_members`.
         """
-        goal = self._load_by_member[start] - 2
-        came_by: dict[int, tuple[int, TopicId]] = {}
-        seen: dict[TopicId, None] = {}
-        reached: dict[int, None] = {start: None}
+        max_target_load = self._load_by_member[start] - 2
+        predecessors: dict[int, tuple[int, TopicId]] = {}
+        visited_topics: dict[TopicId, None] = {}
+        visited_members: dict[int, None] = {start: None}
         queue = deque([start])
         while queue:
             member = queue.popleft()
             for topic_id, numbers in self._partitions_by_member[member].items():
-                if topic_id in seen or not numbers:
+                if topic_id in visited_topics or not numbers:
                     continue
-                seen[topic_id] = None
-                for other in self._subscribers_by_topic[topic_id]:
-                    if other in reached:
+                visited_topics[topic_id] = None
+                for subscriber in self._subscribers_by_topic[topic_id]:
+                    if subscriber in visited_members:
                         continue
-                    reached[other] = None
-                    came_by[other] = (member, topic_id)
-                    if self._load_by_member[other] <= goal:
-                        self._pass_partitions_along_path(start, other, came_by)
+                    visited_members[subscriber] = None
+                    predecessors[subscriber] = (member, topic_id)
+                    if self._load_by_member[subscriber] <= max_target_load:
+                        self._pass_partitions_along_path(start, subscriber, predecessors)
                         return True
-                    queue.append(other)
-        for member in reached:
+                    queue.append(subscriber)
+        for member in visited_members:
             if self._load_by_member[member] <= self._load_by_member[start]:
-                settled[member] = None
+                settled_members[member] = None
         return False
 
     def _pass_partitions_along_path(

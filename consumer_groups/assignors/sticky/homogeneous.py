@@ -26,92 +26,116 @@ from consumer_groups.types import MemberId, PartitionNumber, TopicId, TopicParti
 
 def assign_homogeneous(
     members: Sequence[MemberId],
-    counts: Mapping[TopicId, int],
+    partition_counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
     """Assign partitions to members that all subscribe to the same topics, evenly and with few moves.
 
-    `counts` has the number of partitions of each topic.
+    `partition_counts` has the number of partitions of each topic.
     """
-    held, taken = _valid_previous_partitions(members, counts, previous)
-    quota, larger = divmod(sum(counts.values()), len(members))
-    by_size = sorted(members, key=lambda member_id: -len(held[member_id]))
-    room: list[tuple[int, MemberId]] = []
-    for place, member_id in enumerate(by_size):
-        mine = quota + (place < larger)
-        surplus = len(held[member_id]) - mine
+    partitions_by_member, assigned_partitions = _valid_previous_partitions(
+        members, partition_counts, previous
+    )
+    quota, remainder = divmod(sum(partition_counts.values()), len(members))
+    largest_members_first = sorted(
+        members, key=lambda member_id: -len(partitions_by_member[member_id])
+    )
+    shortfalls: list[tuple[int, MemberId]] = []
+    for rank, member_id in enumerate(largest_members_first):
+        member_quota = quota + (rank < remainder)
+        surplus = len(partitions_by_member[member_id]) - member_quota
         if surplus > 0:
-            taken.difference_update(_release_surplus_partitions(held[member_id], surplus))
+            assigned_partitions.difference_update(
+                _release_surplus_partitions(partitions_by_member[member_id], surplus)
+            )
         elif surplus < 0:
-            room.append((surplus, member_id))
-    changed = dict.fromkeys(member_id for _, member_id in room)
-    _distribute_unassigned_partitions(held, room, counts, taken)
+            shortfalls.append((surplus, member_id))
+    gaining_members = dict.fromkeys(member_id for _, member_id in shortfalls)
+    _distribute_unassigned_partitions(
+        partitions_by_member, shortfalls, partition_counts, assigned_partitions
+    )
     result: Assignment = {}
     for member_id in members:
-        mine_now = held[member_id]
-        if member_id in changed:
-            mine_now.sort()
-        result[member_id] = tuple(mine_now)
+        member_partitions = partitions_by_member[member_id]
+        if member_id in gaining_members:
+            member_partitions.sort()
+        result[member_id] = tuple(member_partitions)
     return result
 
 
 def _valid_previous_partitions(
     members: Sequence[MemberId],
-    counts: Mapping[TopicId, int],
+    partition_counts: Mapping[TopicId, int],
     previous: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> tuple[dict[MemberId, list[TopicPartition]], set[TopicPartition]]:
     """Return each member's previous partitions that still exist, sorted, and the set of them all.
 
     A partition that was assigned twice stays with the first member.
     """
-    held: dict[MemberId, list[TopicPartition]] = {}
-    taken: set[TopicPartition] = set()
+    partitions_by_member: dict[MemberId, list[TopicPartition]] = {}
+    assigned_partitions: set[TopicPartition] = set()
     for member_id in members:
-        before = sorted(previous.get(member_id, ()))
-        mine = [partition for partition in before if partition[1] < counts.get(partition[0], 0)]
-        if not taken.isdisjoint(mine):
-            mine = [partition for partition in mine if partition not in taken]
-        taken.update(mine)
-        held[member_id] = mine
-    return held, taken
+        previous_partitions = sorted(previous.get(member_id, ()))
+        member_partitions = [
+            partition
+            for partition in previous_partitions
+            if partition[1] < partition_counts.get(partition[0], 0)
+        ]
+        if not assigned_partitions.isdisjoint(member_partitions):
+            member_partitions = [
+                partition for partition in member_partitions if partition not in assigned_partitions
+            ]
+        assigned_partitions.update(member_partitions)
+        partitions_by_member[member_id] = member_partitions
+    return partitions_by_member, assigned_partitions
 
 
-def _release_surplus_partitions(mine: list[TopicPartition], surplus: int) -> list[TopicPartition]:
-    """Remove `surplus` partitions from a member's list `mine`, and return them.
+def _release_surplus_partitions(
+    member_partitions: list[TopicPartition], surplus: int
+) -> list[TopicPartition]:
+    """Remove `surplus` partitions from a member's list `member_partitions`, and return them.
 
     Each is taken from the topic of which the member has the most partitions left.
     """
-    of_topic: dict[TopicId, list[TopicPartition]] = {}
-    for partition in mine:
-        of_topic.setdefault(partition.topic_id, []).append(partition)
-    largest = [(-len(partitions), topic_id) for topic_id, partitions in of_topic.items()]
-    heapq.heapify(largest)
-    given_up: list[TopicPartition] = []
+    partitions_by_topic: dict[TopicId, list[TopicPartition]] = {}
+    for partition in member_partitions:
+        partitions_by_topic.setdefault(partition.topic_id, []).append(partition)
+    topic_size_heap = [
+        (-len(partitions), topic_id) for topic_id, partitions in partitions_by_topic.items()
+    ]
+    heapq.heapify(topic_size_heap)
+    released_partitions: list[TopicPartition] = []
     for _ in range(surplus):
-        size, topic_id = largest[0]
-        given_up.append(of_topic[topic_id].pop())
-        heapq.heapreplace(largest, (size + 1, topic_id))
-    mine[:] = [partition for topic_id in sorted(of_topic) for partition in of_topic[topic_id]]
-    return given_up
+        negative_size, topic_id = topic_size_heap[0]
+        released_partitions.append(partitions_by_topic[topic_id].pop())
+        heapq.heapreplace(topic_size_heap, (negative_size + 1, topic_id))
+    member_partitions[:] = [
+        partition
+        for topic_id in sorted(partitions_by_topic)
+        for partition in partitions_by_topic[topic_id]
+    ]
+    return released_partitions
 
 
 def _distribute_unassigned_partitions(
-    held: dict[MemberId, list[TopicPartition]],
-    room: list[tuple[int, MemberId]],
-    counts: Mapping[TopicId, int],
-    taken: set[TopicPartition],
+    partitions_by_member: dict[MemberId, list[TopicPartition]],
+    shortfalls: list[tuple[int, MemberId]],
+    partition_counts: Mapping[TopicId, int],
+    assigned_partitions: set[TopicPartition],
 ) -> None:
     """Deal the unassigned partitions round-robin to members below their quota, emptiest first."""
-    room.sort(key=lambda entry: entry[0])
-    turns = deque((member_id, -missing) for missing, member_id in room)
-    of_topic = Counter(map(itemgetter(0), taken))
-    for topic_id in sorted(counts):
-        if of_topic[topic_id] == counts[topic_id]:
+    shortfalls.sort(key=lambda entry: entry[0])
+    turns = deque((member_id, -negative_shortfall) for negative_shortfall, member_id in shortfalls)
+    assigned_counts = Counter(map(itemgetter(0), assigned_partitions))
+    for topic_id in sorted(partition_counts):
+        if assigned_counts[topic_id] == partition_counts[topic_id]:
             continue
-        for number in range(counts[topic_id]):
-            if (topic_id, number) in taken:
+        for number in range(partition_counts[topic_id]):
+            if (topic_id, number) in assigned_partitions:
                 continue
-            member_id, missing = turns.popleft()
-            held[member_id].append(TopicPartition(topic_id, PartitionNumber(number)))
-            if missing > 1:
-                turns.append((member_id, missing - 1))
+            member_id, missing_count = turns.popleft()
+            partitions_by_member[member_id].append(
+                TopicPartition(topic_id, PartitionNumber(number))
+            )
+            if missing_count > 1:
+                turns.append((member_id, missing_count - 1))

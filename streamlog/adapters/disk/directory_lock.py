@@ -27,11 +27,11 @@ class DirectoryLock:
         """Lock the directory. A `shared` lock allows other shared locks, and creates no lock file."""
         self._root = root
         self._descriptors: list[int] = []
-        how = (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB
+        lock_flags = (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB
         try:
-            directory = self._open_descriptor(root, os.O_RDONLY | os.O_DIRECTORY)
+            directory_descriptor = self._open_descriptor(root, os.O_RDONLY | os.O_DIRECTORY)
             try:
-                fcntl.flock(directory, how)
+                fcntl.flock(directory_descriptor, lock_flags)
             except BlockingIOError:
                 raise
             except OSError:
@@ -40,7 +40,7 @@ class DirectoryLock:
                 self._acquire_lock_file()
             else:
                 with suppress(FileNotFoundError):
-                    fcntl.flock(self._open_descriptor(root / LOCK_FILE, os.O_RDONLY), how)
+                    fcntl.flock(self._open_descriptor(root / LOCK_FILE, os.O_RDONLY), lock_flags)
         except BlockingIOError:
             self.release()
             raise _in_use_error(root) from None

@@ -65,11 +65,11 @@ class RealDisk:
         target = self._resolve_path(path)
 
         async def attempt() -> int:
-            opening = self._submit_housekeeping_job(lambda: os.open(target, flags, 0o640))
+            open_future = self._submit_housekeeping_job(lambda: os.open(target, flags, 0o640))
             try:
-                return await asyncio.shield(opening)
+                return await asyncio.shield(open_future)
             except asyncio.CancelledError:
-                opening.add_done_callback(_close_abandoned_descriptor)
+                open_future.add_done_callback(_close_abandoned_descriptor)
                 raise
 
         descriptor = await self._retry_until_descriptor_free(attempt)
@@ -91,9 +91,9 @@ class RealDisk:
         await self._run_on_thread(lambda: target.mkdir(parents=True, exist_ok=True))
 
     async def rename(self, source: str, target: str) -> None:
-        old = self._resolve_path(source)
-        new = self._resolve_path(target)
-        await self._run_on_thread(lambda: old.replace(new))
+        source_path = self._resolve_path(source)
+        target_path = self._resolve_path(target)
+        await self._run_on_thread(lambda: source_path.replace(target_path))
 
     async def remove(self, path: str) -> None:
         target = self._resolve_path(path)
@@ -207,7 +207,7 @@ def _do_nothing() -> None:
     """Serve as the completion callback of directory operations, which no other operation waits for."""
 
 
-def _close_abandoned_descriptor(opened: asyncio.Future[int]) -> None:
+def _close_abandoned_descriptor(open_future: asyncio.Future[int]) -> None:
     """Close a file whose caller was cancelled while a thread was opening it."""
-    if not opened.cancelled() and opened.exception() is None:
-        os.close(opened.result())
+    if not open_future.cancelled() and open_future.exception() is None:
+        os.close(open_future.result())

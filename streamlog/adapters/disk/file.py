@@ -34,16 +34,16 @@ class _Operation:
         self.blocker_count = 0
         self.job: DiskJob | None = None
 
-    def conflicts_with(self, other: _Operation) -> bool:
+    def conflicts_with(self, other_operation: _Operation) -> bool:
         """Return whether the two operations must run in order.
 
         They must if both change the file, or if one changes bytes that the other reads.
         """
-        if self.mutates and other.mutates:
+        if self.mutates and other_operation.mutates:
             return True
-        if not (self.mutates or other.mutates):
+        if not (self.mutates or other_operation.mutates):
             return False
-        return self.start < other.end and other.start < self.end
+        return self.start < other_operation.end and other_operation.start < self.end
 
 
 class RealFile:
@@ -168,9 +168,9 @@ class RealFile:
                     follower.threads.submit(follower.job)
 
         operation.job = DiskJob(work, future, finished, is_skippable=not operation.mutates)
-        for earlier in self._pending_operations:
-            if operation.conflicts_with(earlier):
-                earlier.waiting_operations.append(operation)
+        for earlier_operation in self._pending_operations:
+            if operation.conflicts_with(earlier_operation):
+                earlier_operation.waiting_operations.append(operation)
                 operation.blocker_count += 1
         self._pending_operations.append(operation)
         if operation.blocker_count == 0:

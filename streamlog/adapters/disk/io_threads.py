@@ -142,13 +142,13 @@ class DiskThreads:
     @classmethod
     def start(cls, loop: asyncio.AbstractEventLoop) -> DiskThreads:
         """Start all threads. Their results are delivered on `loop`."""
-        done = CompletionQueue(loop)
+        completion_queue = CompletionQueue(loop)
         return cls(
-            journal=IoThreadPool("journal", 1, done),
-            writes=IoThreadPool("write", WRITE_THREADS, done),
-            syncs=IoThreadPool("sync", SYNC_THREADS, done),
-            reads=IoThreadPool("read", READ_THREADS, done),
-            housekeeping=IoThreadPool("housekeeping", HOUSEKEEPING_THREADS, done),
+            journal=IoThreadPool("journal", 1, completion_queue),
+            writes=IoThreadPool("write", WRITE_THREADS, completion_queue),
+            syncs=IoThreadPool("sync", SYNC_THREADS, completion_queue),
+            reads=IoThreadPool("read", READ_THREADS, completion_queue),
+            housekeeping=IoThreadPool("housekeeping", HOUSEKEEPING_THREADS, completion_queue),
         )
 
     def all_pools(self) -> tuple[IoThreadPool, ...]:

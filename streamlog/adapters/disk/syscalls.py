@@ -64,15 +64,17 @@ class FileSyscalls(Protocol):
 
 def read_fully(descriptor: int, offset: int, length: int) -> bytes:
     """Read `length` bytes at `offset`. The result is shorter only at the end of the file."""
-    data = os.pread(descriptor, length, offset)
-    if len(data) == length or not data:
-        return data
-    parts = [data]
-    got = len(data)
-    while got < length and (data := os.pread(descriptor, length - got, offset + got)):
-        parts.append(data)
-        got += len(data)
-    return parts[0] if len(parts) == 1 else b"".join(parts)
+    chunk = os.pread(descriptor, length, offset)
+    if len(chunk) == length or not chunk:
+        return chunk
+    chunks = [chunk]
+    read_bytes = len(chunk)
+    while read_bytes < length and (
+        chunk := os.pread(descriptor, length - read_bytes, offset + read_bytes)
+    ):
+        chunks.append(chunk)
+        read_bytes += len(chunk)
+    return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
 
 def coalesce_buffers(buffers: Sequence[bytes]) -> Sequence[bytes]:
@@ -83,11 +85,14 @@ def coalesce_buffers(buffers: Sequence[bytes]) -> Sequence[bytes]:
     """
     if all(buffers) and len(buffers) <= IOV_MAX:
         return buffers
-    filled = [buffer for buffer in buffers if buffer]
-    per_group = -(-len(filled) // IOV_MAX)
-    if per_group <= 1:
-        return filled
-    return [b"".join(filled[at : at + per_group]) for at in range(0, len(filled), per_group)]
+    nonempty_buffers = [buffer for buffer in buffers if buffer]
+    buffers_per_group = -(-len(nonempty_buffers) // IOV_MAX)
+    if buffers_per_group <= 1:
+        return nonempty_buffers
+    return [
+        b"".join(nonempty_buffers[start_index : start_index + buffers_per_group])
+        for start_index in range(0, len(nonempty_buffers), buffers_per_group)
+    ]
 
 
 def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: int | None) -> None:
@@ -96,27 +101,29 @@ def _write_fully(descriptor: int, buffers: Sequence[bytes], offset: int, flags: 
     A partial write happens above 2 GiB, after a signal, or when the disk fills up. In the last case the
     next system call raises the error.
     """
-    rest: Sequence[bytes | memoryview] = coalesce_buffers(buffers)
-    end = offset + sum(map(len, rest))
-    while rest:
+    remaining_buffers: Sequence[bytes | memoryview] = coalesce_buffers(buffers)
+    end_offset = offset + sum(map(len, remaining_buffers))
+    while remaining_buffers:
         if flags is None:
-            written = os.pwritev(descriptor, rest, offset)
+            written_bytes = os.pwritev(descriptor, remaining_buffers, offset)
         else:
-            written = os.pwritev(descriptor, rest, offset, flags)
-        if written == 0:
+            written_bytes = os.pwritev(descriptor, remaining_buffers, offset, flags)
+        if written_bytes == 0:
             raise OSError(errno.EIO, "the disk took no bytes of a write")
-        offset += written
-        rest = _unwritten_buffers(rest, written) if offset < end else ()
+        offset += written_bytes
+        remaining_buffers = (
+            _unwritten_buffers(remaining_buffers, written_bytes) if offset < end_offset else ()
+        )
 
 
 def _unwritten_buffers(
-    buffers: Sequence[bytes | memoryview], written: int
+    buffers: Sequence[bytes | memoryview], written_bytes: int
 ) -> list[bytes | memoryview]:
-    """Return what remains of the buffers after their first `written` bytes."""
+    """Return what remains of the buffers after their first `written_bytes`."""
     for index, buffer in enumerate(buffers):
-        if written < len(buffer):
-            return [memoryview(buffer)[written:], *buffers[index + 1 :]]
-        written -= len(buffer)
+        if written_bytes < len(buffer):
+            return [memoryview(buffer)[written_bytes:], *buffers[index + 1 :]]
+        written_bytes -= len(buffer)
     return []
 
 
@@ -203,9 +210,9 @@ if sys.platform == "linux":
                 return None
             # Reusing the buffer avoids zeroing a new one. Only the bytes read are copied out.
             scratch = self._scratch if length <= SCRATCH_BYTES else bytearray(length)
-            with memoryview(scratch) as whole, whole[:length] as view:
+            with memoryview(scratch) as scratch_view, scratch_view[:length] as view:
                 try:
-                    got = os.preadv(descriptor, [view], offset, os.RWF_NOWAIT)
+                    read_bytes = os.preadv(descriptor, [view], offset, os.RWF_NOWAIT)
                 except BlockingIOError:
                     return None
                 except OSError as error:
@@ -214,9 +221,9 @@ if sys.platform == "linux":
                     # The file system lacks RWF_NOWAIT, so all further reads go to a thread.
                     self._supports_nowait = False
                     return None
-                if got < length and offset + got < os.fstat(descriptor).st_size:
+                if read_bytes < length and offset + read_bytes < os.fstat(descriptor).st_size:
                     return None
-                return bytes(view[:got])
+                return bytes(view[:read_bytes])
 
 
 def platform_syscalls() -> FileSyscalls:

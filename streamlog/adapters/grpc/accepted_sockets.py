@@ -38,11 +38,11 @@ PeerAddress = tuple[str, int]
 Item = TypeVar("Item")
 
 
-async def iterate_in_time_slices(items: Iterable[Item]) -> AsyncIterator[Item]:
+async def iterate_in_time_slices(elements: Iterable[Item]) -> AsyncIterator[Item]:
     """Yield the items, and let other tasks run after each TIME_SLICE_S of work."""
     began_s = time.monotonic()
-    for item in items:
-        yield item
+    for element in elements:
+        yield element
         if time.monotonic() - began_s > TIME_SLICE_S:
             await asyncio.sleep(0)
             began_s = time.monotonic()
@@ -76,19 +76,19 @@ class AcceptedSocket:
 
     def received_bytes(self) -> int:
         """Return the number of bytes received on the connection, or 0 if it is closed."""
-        with suppress(OSError, struct.error), _borrow_socket(self.descriptor) as seen:
-            info = seen.getsockopt(
+        with suppress(OSError, struct.error), _borrow_socket(self.descriptor) as borrowed_socket:
+            tcp_info = borrowed_socket.getsockopt(
                 socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES_RECEIVED.size
             )
             if _descriptor_identity(self.descriptor) == self.identity:
-                return int(_TCP_INFO_BYTES_RECEIVED.unpack(info)[0])
+                return int(_TCP_INFO_BYTES_RECEIVED.unpack(tcp_info)[0])
         return 0
 
     def shut_down(self) -> None:
         """Shut the connection down. To gRPC it looks as if the client had disconnected."""
-        with suppress(OSError), self.duplicate() as same:
-            same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
-            same.shutdown(socket.SHUT_RDWR)
+        with suppress(OSError), self.duplicate() as duplicate_socket:
+            duplicate_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
+            duplicate_socket.shutdown(socket.SHUT_RDWR)
 
     @contextmanager
     def duplicate(self) -> Iterator[socket.socket]:
@@ -96,14 +96,14 @@ class AcceptedSocket:
 
         Raises OSError if gRPC has closed the connection, even if the descriptor's number was reused.
         """
-        duplicate = os.dup(self.descriptor)
+        duplicate_descriptor = os.dup(self.descriptor)
         try:
-            if _descriptor_identity(duplicate) != self.identity:
+            if _descriptor_identity(duplicate_descriptor) != self.identity:
                 raise ConnectionAbortedError
-            with _borrow_socket(duplicate) as same:
-                yield same
+            with _borrow_socket(duplicate_descriptor) as duplicate_socket:
+                yield duplicate_socket
         finally:
-            os.close(duplicate)
+            os.close(duplicate_descriptor)
 
 
 class AcceptedSocketFinder:
@@ -122,42 +122,45 @@ class AcceptedSocketFinder:
 
         A connection is represented by the same object in every call.
         """
-        seen: dict[str, AcceptedSocket | None] = {}
+        sockets_by_identity: dict[str, AcceptedSocket | None] = {}
         with os.scandir(DESCRIPTORS_DIRECTORY) as entries:
             async for entry in iterate_in_time_slices(entries):
                 with suppress(OSError):  # Closed meanwhile, or not connected.
                     identity = _descriptor_identity(descriptor := int(entry.name))
                     if identity in self._sockets_by_identity:
-                        seen[identity] = self._sockets_by_identity[identity]
+                        sockets_by_identity[identity] = self._sockets_by_identity[identity]
                     elif identity.startswith("socket:"):
-                        found = self._as_accepted_socket(descriptor, identity)
+                        accepted_socket = self._as_accepted_socket(descriptor, identity)
                         if _descriptor_identity(descriptor) == identity:
-                            seen[identity] = found
-        self._sockets_by_identity = seen
-        return sorted(filter(None, seen.values()), key=lambda each: each.first_seen_at_s)
+                            sockets_by_identity[identity] = accepted_socket
+        self._sockets_by_identity = sockets_by_identity
+        return sorted(
+            filter(None, sockets_by_identity.values()),
+            key=lambda connection: connection.first_seen_at_s,
+        )
 
     def listening_sockets(self) -> Iterator[socket.socket]:
         """Yield the gRPC server's listening sockets. The server must not stop during the iteration."""
         with os.scandir(DESCRIPTORS_DIRECTORY) as entries:
             descriptors = [int(entry.name) for entry in entries]
         for descriptor in descriptors:
-            with suppress(OSError), _borrow_socket(descriptor) as seen:
-                if self._belongs_to_listener(seen) and seen.getsockopt(
+            with suppress(OSError), _borrow_socket(descriptor) as borrowed_socket:
+                if self._belongs_to_listener(borrowed_socket) and borrowed_socket.getsockopt(
                     socket.SOL_SOCKET, socket.SO_ACCEPTCONN
                 ):
-                    yield seen
+                    yield borrowed_socket
 
-    def _belongs_to_listener(self, seen: socket.socket) -> bool:
-        local = seen.getsockname()
-        return local[1:2] == (self._port,) and (
-            not self._hosts or _normalize_ip_address(local[0]) in self._hosts
+    def _belongs_to_listener(self, borrowed_socket: socket.socket) -> bool:
+        local_address = borrowed_socket.getsockname()
+        return local_address[1:2] == (self._port,) and (
+            not self._hosts or _normalize_ip_address(local_address[0]) in self._hosts
         )
 
     def _as_accepted_socket(self, descriptor: int, identity: str) -> AcceptedSocket | None:
-        with _borrow_socket(descriptor) as seen:
-            is_here = self._belongs_to_listener(seen)
-            peer = seen.getpeername()
-        if not is_here:
+        with _borrow_socket(descriptor) as borrowed_socket:
+            belongs_to_listener = self._belongs_to_listener(borrowed_socket)
+            peer = borrowed_socket.getpeername()
+        if not belongs_to_listener:
             return None
         return AcceptedSocket(descriptor, identity, (_normalize_ip_address(peer[0]), peer[1]))
 
@@ -170,8 +173,8 @@ def _descriptor_identity(descriptor: int) -> str:
 def _borrow_socket(descriptor: int) -> Iterator[socket.socket]:
     """Wrap a descriptor in a socket object for the block, without taking ownership of it."""
     # With AF_INET6, Python's address buffer is large enough for both families.
-    seen = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, 0, fileno=descriptor)
+    borrowed_socket = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, 0, fileno=descriptor)
     try:
-        yield seen
+        yield borrowed_socket
     finally:
-        seen.detach()
+        borrowed_socket.detach()

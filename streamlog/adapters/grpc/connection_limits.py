@@ -145,11 +145,13 @@ class GrpcConnectionLimiter:
 
         Raises CallFailed if that share is used up.
         """
-        calls = self._user_call_limit
-        if not calls.may_take(user):
-            why = f"{calls.used:,} calls are under way at this listener{calls.describe_user_share(user)}"
-            raise to_call_failed(StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000))
-        return calls.holding(user)
+        call_limit = self._user_call_limit
+        if not call_limit.may_take(user):
+            error_message = f"{call_limit.used:,} calls are under way at this listener{call_limit.describe_user_share(user)}"
+            raise to_call_failed(
+                StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=1_000)
+            )
+        return call_limit.holding(user)
 
     async def enforce(self, sockets: AcceptedSocketFinder) -> None:
         """Periodically close the connections that exceed a limit, until cancelled.
@@ -200,46 +202,60 @@ class GrpcConnectionLimiter:
     async def _close_excess_connections(
         self, sockets: list[AcceptedSocket], began_s: float
     ) -> None:
-        peers = {each.peer for each in sockets}
+        peers = {connection.peer for connection in sockets}
         # Keep callers that arrived during the search, which may have missed their sockets.
         self._login_states_by_peer = {
             peer: caller
             for peer, caller in self._login_states_by_peer.items()
             if peer in peers or caller.last_call_at_s >= began_s
         }
-        silent = ConnectionLoginState(is_authenticated=not self._requires_login)
-        left = {each: self._login_states_by_peer.get(each.peer, silent) for each in sockets}
+        default_login_state = ConnectionLoginState(is_authenticated=not self._requires_login)
+        callers_by_connection = {
+            connection: self._login_states_by_peer.get(connection.peer, default_login_state)
+            for connection in sockets
+        }
 
         async def close(over: Iterable[AcceptedSocket], reason: str) -> None:
-            async for each in iterate_in_time_slices(list(over)):
-                del left[each]
-                each.shut_down()
-                if self._log_limit.allows(host := each.peer[0], reason):
+            async for connection in iterate_in_time_slices(list(over)):
+                del callers_by_connection[connection]
+                connection.shut_down()
+                if self._log_limit.allows(host := connection.peer[0], reason):
                     _LOG.warning(
                         "connection_closed",
                         extra={"listener": self._listener_name, "peer": host, "reason": reason},
                     )
 
-        too_large = _choose_sockets_to_close(
-            await _estimate_anonymous_bytes(left), ANONYMOUS_BYTES_MAX
+        oversized_connections = _choose_sockets_to_close(
+            await _estimate_anonymous_bytes(callers_by_connection), ANONYMOUS_BYTES_MAX
         )
-        await close(too_large, "too many bytes or calls before a login")
-        await close(_idle_anonymous_sockets(left, began_s - ANONYMOUS_IDLE_S), "no login in time")
-        left = {
-            each: left[each]
-            for each in left
-            if each.first_seen_at_s <= began_s - self._grace_period_s
-        }
-        anonymous = {each: 1 for each, caller in left.items() if not caller.is_authenticated}
+        await close(oversized_connections, "too many bytes or calls before a login")
         await close(
-            _choose_sockets_to_close(anonymous, self._anonymous_connections_max),
+            _idle_anonymous_sockets(callers_by_connection, began_s - ANONYMOUS_IDLE_S),
+            "no login in time",
+        )
+        callers_by_connection = {
+            connection: callers_by_connection[connection]
+            for connection in callers_by_connection
+            if connection.first_seen_at_s <= began_s - self._grace_period_s
+        }
+        anonymous_weights = {
+            connection: 1
+            for connection, caller in callers_by_connection.items()
+            if not caller.is_authenticated
+        }
+        await close(
+            _choose_sockets_to_close(anonymous_weights, self._anonymous_connections_max),
             "too many without a login",
         )
-        over_share = _sockets_over_user_share(left, self._user_connections_limit)
-        await close(over_share, "its user has used up its share of open.connections")
+        connections_over_share = _sockets_over_user_share(
+            callers_by_connection, self._user_connections_limit
+        )
+        await close(connections_over_share, "its user has used up its share of open.connections")
         if self._connections_per_address_max:
             await close(
-                _sockets_over_address_limit(left, self._connections_per_address_max),
+                _sockets_over_address_limit(
+                    callers_by_connection, self._connections_per_address_max
+                ),
                 "over open.connections.per.address",
             )
 
@@ -252,26 +268,28 @@ async def _estimate_anonymous_bytes(
     The estimate is the bytes received since the connection was last seen without an open call, plus
     BYTES_PER_OPEN_CALL for each open call.
     """
-    held: dict[AcceptedSocket, int] = {}
-    async for each, caller in iterate_in_time_slices(callers.items()):
-        if not caller.is_authenticated and (received := each.received_bytes()):
-            held[each] = (
-                received - each.released_bytes + caller.anonymous_calls * BYTES_PER_OPEN_CALL
+    bytes_by_connection: dict[AcceptedSocket, int] = {}
+    async for connection, caller in iterate_in_time_slices(callers.items()):
+        if not caller.is_authenticated and (received_bytes := connection.received_bytes()):
+            bytes_by_connection[connection] = (
+                received_bytes
+                - connection.released_bytes
+                + caller.anonymous_calls * BYTES_PER_OPEN_CALL
             )
             if not caller.anonymous_calls:
-                each.released_bytes = received
-    return held
+                connection.released_bytes = received_bytes
+    return bytes_by_connection
 
 
 def _idle_anonymous_sockets(
     callers: Mapping[AcceptedSocket, ConnectionLoginState], since_s: float
 ) -> Iterator[AcceptedSocket]:
-    for each, caller in callers.items():
+    for connection, caller in callers.items():
         if (
             not caller.is_authenticated
-            and max(each.first_seen_at_s, caller.last_success_at_s) < since_s
+            and max(connection.first_seen_at_s, caller.last_success_at_s) < since_s
         ):
-            yield each
+            yield connection
 
 
 def _sockets_over_address_limit(
@@ -281,11 +299,13 @@ def _sockets_over_address_limit(
 
     Connections without a login are chosen before authenticated ones.
     """
-    counts: Counter[str] = Counter()
-    for each in sorted(callers, key=lambda each: not callers[each].is_authenticated):
-        counts[each.peer[0]] += 1
-        if counts[each.peer[0]] > per_address:
-            yield each
+    count_by_address: Counter[str] = Counter()
+    for connection in sorted(
+        callers, key=lambda connection: not callers[connection].is_authenticated
+    ):
+        count_by_address[connection.peer[0]] += 1
+        if count_by_address[connection.peer[0]] > per_address:
+            yield connection
 
 
 def _sockets_over_user_share(
@@ -295,13 +315,13 @@ def _sockets_over_user_share(
     if len(callers) <= limit:
         return
     shares = SharedLimit(limit)
-    for each in sorted(callers, key=lambda each: each.first_seen_at_s):
-        if not (user := callers[each].user):
+    for connection in sorted(callers, key=lambda connection: connection.first_seen_at_s):
+        if not (user := callers[connection].user):
             continue
         if shares.may_take(user):
             shares.take(user)
         else:
-            yield each
+            yield connection
 
 
 def _choose_sockets_to_close(
@@ -312,12 +332,15 @@ def _choose_sockets_to_close(
     A connection's weight is what it counts against the limit, such as its bytes of memory. The IP
     address with the largest total comes first, and within an address the heaviest connection.
     """
-    addresses: Counter[str] = Counter()
-    for each, weight in weights.items():
-        addresses[each.peer[0]] += weight
-    excess = addresses.total() - limit
-    for each in sorted(weights, key=lambda each: (-addresses[each.peer[0]], -weights[each])):
-        if excess <= 0:
+    weight_by_address: Counter[str] = Counter()
+    for connection, weight in weights.items():
+        weight_by_address[connection.peer[0]] += weight
+    excess_weight = weight_by_address.total() - limit
+    for connection in sorted(
+        weights,
+        key=lambda connection: (-weight_by_address[connection.peer[0]], -weights[connection]),
+    ):
+        if excess_weight <= 0:
             return
-        excess -= weights[each]
-        yield each
+        excess_weight -= weights[connection]
+        yield connection

@@ -72,7 +72,8 @@ async def serving_grpc_gateway(
     )
     server = grpc.aio.server(
         handlers=[
-            _AuthenticatingHandler(each, admit, limits) if tls else each for each in handlers
+            _AuthenticatingHandler(handler, admit, limits) if tls else handler
+            for handler in handlers
         ],
         options=list(options.items()),
         maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if tls else CALLS_MAX,
@@ -127,10 +128,10 @@ class _AuthenticatingHandler(grpc.GenericRpcHandler):
             caller.is_authenticated = True
             caller.user = user
         try:
-            counted = self._limits.count_user_call(user)
+            call_slot = self._limits.count_user_call(user)
         except CallFailed as refusal:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, refusal.message)
-        with counted:
+        with call_slot:
             return await _run_method(method, requests, context)
 
 

@@ -89,17 +89,19 @@ class SilentConnectionDetector:
         connect, so a silent connection is ignored if the next one from the same host makes a call.
         """
         self._callers_by_period.append(set())
-        due, newer = (each.copy() for each in self._handshakes_by_period)
+        due_handshakes, newer_handshakes = (
+            handshakes.copy() for handshakes in self._handshakes_by_period
+        )
         self._handshakes_by_period.append({})
-        silent = []
-        next_calls = dict[str, bool]()
-        for peer, port in reversed((due | newer).items()):
+        silent_connections = []
+        next_has_called_by_host = dict[str, bool]()
+        for peer, port in reversed((due_handshakes | newer_handshakes).items()):
             host = parse_grpc_peer(peer)[0]
-            calls = any(peer in each for each in self._callers_by_period)
-            if peer in due and not (calls or next_calls.get(host)):
-                silent.append((host, port))
-            next_calls[host] = calls
-        return silent
+            has_called = any(peer in callers for callers in self._callers_by_period)
+            if peer in due_handshakes and not (has_called or next_has_called_by_host.get(host)):
+                silent_connections.append((host, port))
+            next_has_called_by_host[host] = has_called
+        return silent_connections
 
 
 SILENT_CONNECTIONS: Final = SilentConnectionDetector()
@@ -117,11 +119,11 @@ class NewConnectionNotifier:
     @contextmanager
     def subscribe(self) -> Iterator[asyncio.Event]:
         """Yield an `asyncio.Event` that is set whenever gRPC accepts a connection during the block."""
-        connected = asyncio.Event()
-        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connected.set)
+        connection_event = asyncio.Event()
+        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, connection_event.set)
         self._subscriber_callbacks.append(wake)
         try:
-            yield connected
+            yield connection_event
         finally:
             self._subscriber_callbacks.remove(wake)
 
@@ -157,40 +159,42 @@ def logging_handshake_failures() -> Iterator[None]:
     os.dup2(sink, STDERR_DESCRIPTOR)
     os.close(sink)
     reader = threading.Thread(target=_read_grpc_log, args=(source,), name="grpc-log", daemon=True)
-    stopped = threading.Event()
+    stop_event = threading.Event()
     with redirect_stderr(output):
         reader.start()
         threading.Thread(
-            target=_log_silent_connections, args=(stopped,), name="grpc-calls", daemon=True
+            target=_log_silent_connections, args=(stop_event,), name="grpc-calls", daemon=True
         ).start()
         NEW_CONNECTIONS.is_active = True
         try:
             yield
         finally:
             NEW_CONNECTIONS.is_active = False
-            stopped.set()
+            stop_event.set()
             os.dup2(output.fileno(), STDERR_DESCRIPTOR)
             reader.join(STOP_TIMEOUT_S)
 
 
 def _read_grpc_log(source: int) -> None:
-    limit = LogRateLimiter(time.monotonic)
-    abandoned = LogRateLimiter(time.monotonic)
+    log_limit = LogRateLimiter(time.monotonic)
+    abandoned_log_limit = LogRateLimiter(time.monotonic)
     with os.fdopen(source, errors="replace") as lines:
         for line in _strip_source_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
             if not _GRPC_LOG_LINE.match(line):
-                if limit.allows("", ""):
+                if log_limit.allows("", ""):
                     _LOG.warning("native_output", extra={"line": line.strip()[:300]})
-            elif (failed := _HANDSHAKE_FAILED_LINE.search(line)) and limit.allows(
-                "", _handshake_failure_text(failed)
+            elif (failure_match := _HANDSHAKE_FAILED_LINE.search(line)) and log_limit.allows(
+                "", _handshake_failure_text(failure_match)
             ):
                 _LOG.warning(
-                    "tls_handshake_failed", extra={"reason": _handshake_failure_text(failed)}
+                    "tls_handshake_failed", extra={"reason": _handshake_failure_text(failure_match)}
                 )
-            elif (left := _HANDSHAKE_ABANDONED_LINE.search(line)) and abandoned.allows(left[1], ""):
-                _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(left[1])})
-            elif accepted := _HANDSHAKE_DONE_LINE.search(line):
-                SILENT_CONNECTIONS.on_handshake_done(accepted[2], int(accepted[1]))
+            elif (
+                abandoned_match := _HANDSHAKE_ABANDONED_LINE.search(line)
+            ) and abandoned_log_limit.allows(abandoned_match[1], ""):
+                _LOG.info("tls_handshake_abandoned", extra={"peer": unquote(abandoned_match[1])})
+            elif success_match := _HANDSHAKE_DONE_LINE.search(line):
+                SILENT_CONNECTIONS.on_handshake_done(success_match[2], int(success_match[1]))
             elif _NEW_CONNECTION_LINE.search(line):
                 NEW_CONNECTIONS.notify_subscribers()
 
@@ -216,19 +220,19 @@ def _strip_source_traces(lines: Iterable[str]) -> Iterator[str]:
                 yield start.rstrip() + line
 
 
-def _log_silent_connections(stopped: threading.Event) -> None:
-    limit = LogRateLimiter(time.monotonic)
-    while not stopped.is_set():
+def _log_silent_connections(stop_event: threading.Event) -> None:
+    log_limit = LogRateLimiter(time.monotonic)
+    while not stop_event.is_set():
         for host, port in SILENT_CONNECTIONS.collect_silent_connections():
-            if limit.allows(host, str(port)):
+            if log_limit.allows(host, str(port)):
                 hint = "TLS at a clear-text listener, another protocol, or a probe of the port"
                 _LOG.info(
                     "connection_without_call", extra={"peer": host, "port": port, "hint": hint}
                 )
-        stopped.wait(FIRST_CALL_PERIOD_S)
+        stop_event.wait(FIRST_CALL_PERIOD_S)
 
 
-def _handshake_failure_text(failed: re.Match[str]) -> str:
-    code, detail = failed.groups()
+def _handshake_failure_text(failure_match: re.Match[str]) -> str:
+    code, detail = failure_match.groups()
     reason = _OPENSSL_ERROR_TEXTS.get(code, code.lower().replace("_", " "))
     return f"{reason}: {detail}" if detail and code == "CERTIFICATE_VERIFY_FAILED" else reason

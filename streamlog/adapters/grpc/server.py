@@ -149,43 +149,47 @@ async def listen(
     Raises:
         OSError: The address cannot be bound. The errno is EADDRINUSE if the port is taken.
     """
-    mutual = protocol == GRPC_MTLS
-    credentials = None if protocol == GRPC else server_credentials(tls, mutual=mutual)
+    is_mutual_tls = protocol == GRPC_MTLS
+    credentials = None if protocol == GRPC else server_credentials(tls, mutual=is_mutual_tls)
     host, port = split_address(address)
     hosts = await probe_bind_address(address, host, port)
-    logins = any(service.admit for service in services)
+    requires_login = any(service.admit for service in services)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
-        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if logins else CALLS_MAX,
+        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if requires_login else CALLS_MAX,
     )
     limits = GrpcConnectionLimiter(
         name,
-        logins=logins,
+        logins=requires_login,
         connections_max=connections_max,
         per_address=connections_per_address,
         spared_ms=handshake_timeout_ms,
     )
     server.add_generic_rpc_handlers(
         [
-            _build_service_handler(service, name, mutual, limits if logins else None)
+            _build_service_handler(service, name, is_mutual_tls, limits if requires_login else None)
             for service in services
         ]
     )
     try:
         if credentials is None:
-            bound = server.add_insecure_port(address)
+            bound_port = server.add_insecure_port(address)
         else:
-            bound = server.add_secure_port(address, credentials)
+            bound_port = server.add_secure_port(address, credentials)
     except RuntimeError as error:
         raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
     await server.start()
-    strays = StrayKafkaClientDetector(name, AcceptedSocketFinder(hosts, bound), kafka_addresses)
+    stray_client_detector = StrayKafkaClientDetector(
+        name, AcceptedSocketFinder(hosts, bound_port), kafka_addresses
+    )
 
     async def watch_connections() -> None:
-        await asyncio.gather(limits.enforce(AcceptedSocketFinder(hosts, bound)), strays.watch())
+        await asyncio.gather(
+            limits.enforce(AcceptedSocketFinder(hosts, bound_port)), stray_client_detector.watch()
+        )
 
-    limiting = start_background(watch_connections(), "watch of connections")
-    return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound}", limiting)
+    watch_task = start_background(watch_connections(), "watch of connections")
+    return GrpcListener(server, f"{address.rpartition(':')[0]}:{bound_port}", watch_task)
 
 
 def server_credentials(
@@ -197,17 +201,19 @@ def server_credentials(
     """
     if tls is None:
         raise ValueError("a listener with TLS needs certificates")
-    held = tls()
+    key_pair = tls()
 
     def configuration() -> grpc.ServerCertificateConfiguration:
-        client_ca = held.client_ca if mutual and isinstance(held, ListenerTls) else None
-        return grpc.ssl_server_certificate_configuration([(held.key, held.chain)], client_ca)
+        client_ca = key_pair.client_ca if mutual and isinstance(key_pair, ListenerTls) else None
+        return grpc.ssl_server_certificate_configuration(
+            [(key_pair.key, key_pair.chain)], client_ca
+        )
 
     def renewed() -> Any:
-        nonlocal held
-        before = held
-        held = tls()
-        return None if held is before else configuration()
+        nonlocal key_pair
+        previous_key_pair = key_pair
+        key_pair = tls()
+        return None if key_pair is previous_key_pair else configuration()
 
     return grpc.dynamic_ssl_server_credentials(configuration(), renewed, mutual)
 
@@ -226,19 +232,21 @@ async def probe_bind_address(address: str, host: str, port: int) -> list[str]:
     On failure this raises an OSError with the cause, which gRPC itself would not report.
     """
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(
+        address_infos = await asyncio.get_running_loop().getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        for family, kind, protocol, _, target in found:
-            with socket.socket(family, kind, protocol) as attempt:
-                attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                attempt.bind(target)
+        for family, kind, protocol, _, target in address_infos:
+            with socket.socket(family, kind, protocol) as probe_socket:
+                probe_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe_socket.bind(target)
     except socket.gaierror as error:
         raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
     except OSError as error:
         raise OSError(error.errno, error.strerror, address) from error
     # gRPC also binds ::1 for localhost, regardless of the system's resolver.
-    return [str(target[0]) for *_, target in found] + (["::1"] if host == "localhost" else [])
+    return [str(target[0]) for *_, target in address_infos] + (
+        ["::1"] if host == "localhost" else []
+    )
 
 
 def _build_service_handler(
@@ -300,14 +308,14 @@ def _wrap_unary_handler(
     call_of: Callable[[_Context], IncomingCall], handler: UnaryHandler
 ) -> Callable[[bytes, _Context], Awaitable[bytes]]:
     async def call(request: bytes, context: _Context) -> bytes:
-        known = call_of(context)
+        incoming_call = call_of(context)
         try:
-            return await handler(known, request)
+            return await handler(incoming_call, request)
         except CallFailed as failure:
-            answer = failure
+            call_failure = failure
         except Exception as error:
-            answer = _log_internal_error(known, error)
-        return await _abort_call(context, answer)
+            call_failure = _log_internal_error(incoming_call, error)
+        return await _abort_call(context, call_failure)
 
     return call
 
@@ -382,8 +390,10 @@ async def _abort_call(context: _Context, answer: CallFailed) -> NoReturn:
 
 def _truncate_status_message(message: str) -> str:
     """Truncate an error message so that it fits into the HTTP/2 trailers of a gRPC response."""
-    sent = quote(message, safe=_UNESCAPED_CHARACTERS)
-    if len(sent) <= STATUS_MESSAGE_BYTES_MAX:
+    quoted_message = quote(message, safe=_UNESCAPED_CHARACTERS)
+    if len(quoted_message) <= STATUS_MESSAGE_BYTES_MAX:
         return message
-    whole = re.sub("%.?$", "", sent[: STATUS_MESSAGE_BYTES_MAX - len(quote(TRUNCATION_MARK))])
-    return unquote(whole, errors="ignore") + TRUNCATION_MARK
+    quoted_prefix = re.sub(
+        "%.?$", "", quoted_message[: STATUS_MESSAGE_BYTES_MAX - len(quote(TRUNCATION_MARK))]
+    )
+    return unquote(quoted_prefix, errors="ignore") + TRUNCATION_MARK

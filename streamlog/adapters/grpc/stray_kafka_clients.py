@@ -95,48 +95,50 @@ class StrayKafkaClientDetector:
         """
         if not NEW_CONNECTIONS.is_active:
             return
-        with NEW_CONNECTIONS.subscribe() as connected:
+        with NEW_CONNECTIONS.subscribe() as connection_event:
             try:
-                for listening in self._sockets.listening_sockets():
-                    _attach_kafka_packet_filter(listening)
+                for listening_socket in self._sockets.listening_sockets():
+                    _attach_kafka_packet_filter(listening_socket)
             except OSError:
                 return
             while True:
-                await connected.wait()
-                connected.clear()
+                await connection_event.wait()
+                connection_event.clear()
                 for pause_s in SCAN_DELAYS_S:
                     await asyncio.sleep(pause_s)
-                    used_s = time.thread_time()
+                    start_cpu_time_s = time.thread_time()
                     with suppress(OSError):  # The process is out of descriptors.
                         await self._scan_sockets()
-                    await asyncio.sleep((time.thread_time() - used_s) / SCAN_TIME_SHARE)
-                    if connected.is_set():
+                    await asyncio.sleep((time.thread_time() - start_cpu_time_s) / SCAN_TIME_SHARE)
+                    if connection_event.is_set():
                         break
 
     async def _scan_sockets(self) -> None:
-        found = await self._sockets.find_connections()
-        self._checked_sockets.intersection_update(found)
-        async for each in iterate_in_time_slices(found):
-            if each not in self._checked_sockets:
-                with suppress(OSError, struct.error), each.duplicate() as same:
-                    self._close_if_kafka_client(each, same)
+        connections = await self._sockets.find_connections()
+        self._checked_sockets.intersection_update(connections)
+        async for connection in iterate_in_time_slices(connections):
+            if connection not in self._checked_sockets:
+                with suppress(OSError, struct.error), connection.duplicate() as duplicate_socket:
+                    self._close_if_kafka_client(connection, duplicate_socket)
 
-    def _close_if_kafka_client(self, accepted: AcceptedSocket, same: socket.socket) -> None:
+    def _close_if_kafka_client(
+        self, connection: AcceptedSocket, duplicate_socket: socket.socket
+    ) -> None:
         """Close the connection if its packet filter has caught a Kafka request.
 
         If the client has sent something else, or has stayed silent for SILENT_S_MAX, remove the filter.
         """
-        (drops,) = _MEMINFO_DROPS.unpack(
-            same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
+        (drop_count,) = _MEMINFO_DROPS.unpack(
+            duplicate_socket.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
         )
-        has_received = accepted.received_bytes() > 0
-        if drops and not has_received:
-            self._checked_sockets.add(accepted)
-            self._log_stray_client(accepted.peer[0], same.getsockname()[1])
-            accepted.shut_down()
-        elif has_received or time.monotonic() - accepted.first_seen_at_s > SILENT_S_MAX:
-            self._checked_sockets.add(accepted)
-            same.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+        has_received = connection.received_bytes() > 0
+        if drop_count and not has_received:
+            self._checked_sockets.add(connection)
+            self._log_stray_client(connection.peer[0], duplicate_socket.getsockname()[1])
+            connection.shut_down()
+        elif has_received or time.monotonic() - connection.first_seen_at_s > SILENT_S_MAX:
+            self._checked_sockets.add(connection)
+            duplicate_socket.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
     def _log_stray_client(self, host: str, port: int) -> None:
         if self._log_limit.allows(host, ""):
@@ -149,9 +151,9 @@ class StrayKafkaClientDetector:
             )
 
 
-def _attach_kafka_packet_filter(listening: socket.socket) -> None:
+def _attach_kafka_packet_filter(listening_socket: socket.socket) -> None:
     code = ctypes.create_string_buffer(
-        b"".join(struct.pack("HBBI", *each) for each in _BPF_PROGRAM)
+        b"".join(struct.pack("HBBI", *instruction) for instruction in _BPF_PROGRAM)
     )
     program = struct.pack("HP", len(_BPF_PROGRAM), ctypes.addressof(code))
-    listening.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    listening_socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)

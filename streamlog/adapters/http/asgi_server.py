@@ -65,9 +65,17 @@ class _DeadlineConnection(H11Protocol):
         If all the others are busy, close this one. Behind a proxy all users share one address, so one
         user's idle connections must not lock out the other users.
         """
-        others = (each for each in self.connections if isinstance(each, _DeadlineConnection))
-        idle = (each for each in others if each.is_idle_and_from_address(self._address))
-        min(idle, key=attrgetter("_idle_since"), default=self).transport.abort()
+        connections = (
+            connection
+            for connection in self.connections
+            if isinstance(connection, _DeadlineConnection)
+        )
+        idle_connections = (
+            connection
+            for connection in connections
+            if connection.is_idle_and_from_address(self._address)
+        )
+        min(idle_connections, key=attrgetter("_idle_since"), default=self).transport.abort()
 
     def is_idle_and_from_address(self, address: str) -> bool:
         """Return whether this is an open connection from `address` with no request being served."""
@@ -118,16 +126,16 @@ async def serving_asgi(
         timeout_graceful_shutdown=STOP_GRACE_S,
     )
     config.load()
-    reloading = None
+    reload_task = None
     if https is not None:
         certificate = HttpsCertificate(*https)
         config.ssl = certificate.context
-        reloading = start_background(certificate.reload_forever(), "reload of the certificate")
+        reload_task = start_background(certificate.reload_forever(), "reload of the certificate")
     server = _ServerWithoutSignals(config)
-    running = asyncio.create_task(server.serve([listener]))
+    server_task = asyncio.create_task(server.serve([listener]))
     try:
         yield
     finally:
         server.should_exit = True
-        await cancel_and_wait(reloading)
-        await running
+        await cancel_and_wait(reload_task)
+        await server_task

@@ -31,8 +31,8 @@ class HttpsCertificate:
         try:
             self.key_pair, self._current_context = self._load_certificate()
         except StreamlogError as error:
-            why = f"the HTTPS certificate cannot be used: {error.message}"
-            raise CommandFailed(why, EXIT_USAGE) from None
+            error_message = f"the HTTPS certificate cannot be used: {error.message}"
+            raise CommandFailed(error_message, EXIT_USAGE) from None
         self.context = self._current_context
         """The context to listen with. It switches each handshake to the current certificate."""
         self.context.sni_callback = self._use_current_context
@@ -52,15 +52,15 @@ class HttpsCertificate:
 
     async def _reload(self) -> None:
         try:
-            pair, context = await asyncio.to_thread(self._load_certificate)
+            key_pair, context = await asyncio.to_thread(self._load_certificate)
         except StreamlogError as error:
             if error.message != self._last_reload_error:
                 self._last_reload_error = error.message
                 _print_note(f"{error.message}. The last good certificate stays in use.")
             return
         self._last_reload_error = ""
-        if pair != self.key_pair:
-            self.key_pair = pair
+        if key_pair != self.key_pair:
+            self.key_pair = key_pair
             self._current_context = context
             _print_note(f"reloaded the certificate {self._files[0]}")
 

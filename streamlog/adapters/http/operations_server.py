@@ -192,17 +192,17 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
 
     def get_response(self, path: str) -> tuple[int, str, bytes] | None:
         """Have the node's event loop handle the request, and wait at most LOOP_TIMEOUT_SECONDS for it."""
-        abandoned = threading.Event()
-        asking = _handle_unless_abandoned(self.handle_path, path, abandoned)
+        abandoned_event = threading.Event()
+        handler_coroutine = _handle_unless_abandoned(self.handle_path, path, abandoned_event)
         try:
-            future = asyncio.run_coroutine_threadsafe(asking, self.loop)
+            future = asyncio.run_coroutine_threadsafe(handler_coroutine, self.loop)
         except RuntimeError:
-            asking.close()
+            handler_coroutine.close()
             return _unavailable_response("the node has ended")
         try:
-            answer = future.result(LOOP_TIMEOUT_SECONDS)
+            response = future.result(LOOP_TIMEOUT_SECONDS)
         except TimeoutError:
-            abandoned.set()
+            abandoned_event.set()
             future.cancel()
             return _unavailable_response(
                 f"the event loop did not answer within {LOOP_TIMEOUT_SECONDS:g} s"
@@ -212,17 +212,19 @@ class _BoundedHttpServer(socketserver.ThreadingMixIn, HTTPServer):
         except Exception:
             _LOG.exception("operations_request_failed", extra={"path": path})
             return _unavailable_response("a defect of the node; see its log")
-        return None if answer is None else (answer.status, answer.content_type, answer.body())
+        return (
+            None if response is None else (response.status, response.content_type, response.body())
+        )
 
 
 async def _handle_unless_abandoned(
-    handle_path: PathHandler, path: str, abandoned: threading.Event
+    handle_path: PathHandler, path: str, abandoned_event: threading.Event
 ) -> RenderableResponse | None:
     """Handle the HTTP request, unless the thread that waits for the response has given up.
 
     An event loop that was blocked therefore does not work through the health probes that it missed.
     """
-    return None if abandoned.is_set() else await handle_path(path)
+    return None if abandoned_event.is_set() else await handle_path(path)
 
 
 class _RequestHandler(BaseHTTPRequestHandler):
@@ -234,8 +236,10 @@ class _RequestHandler(BaseHTTPRequestHandler):
     def setup(self) -> None:
         super().setup()
         self.rfile.close()
-        bounded = _BoundedSocketReader(self.connection, time.monotonic() + REQUEST_TIMEOUT_SECONDS)
-        self.rfile = io.BufferedReader(bounded, REQUEST_BYTES_MAX)
+        bounded_reader = _BoundedSocketReader(
+            self.connection, time.monotonic() + REQUEST_TIMEOUT_SECONDS
+        )
+        self.rfile = io.BufferedReader(bounded_reader, REQUEST_BYTES_MAX)
 
     def finish(self) -> None:
         super().finish()

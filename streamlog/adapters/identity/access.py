@@ -50,9 +50,9 @@ async def open_access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
             )
 
             provider = OidcProvider(config)
-            fetching = start_background(provider.run(), "keys of the OpenID provider")
-            stack.push_async_callback(asyncio.wait, [fetching])
-            stack.callback(fetching.cancel)
+            key_fetch_task = start_background(provider.run(), "keys of the OpenID provider")
+            stack.push_async_callback(asyncio.wait, [key_fetch_task])
+            stack.callback(key_fetch_task.cancel)
             ports = replace(ports, verify_jwt=provider.verify)
         yield ports
 
@@ -69,12 +69,15 @@ def _forbid_core_dumps() -> None:
 
 
 def _load_admin_credentials(path: str) -> tuple[ScramCredential, ...]:
-    key = "admin.password.file"
-    password = read_password_file(key, path)
+    setting_name = "admin.password.file"
+    password = read_password_file(setting_name, path)
     if warning := password_warning(password):
-        _LOG.warning("password_file_suspicious", extra={"note": f"{key}: {path} {warning}"})
+        _LOG.warning(
+            "password_file_suspicious", extra={"note": f"{setting_name}: {path} {warning}"}
+        )
     return tuple(
-        derive_credential(each, password, secrets.token_bytes(SALT_BYTES)) for each in MECHANISMS
+        derive_credential(mechanism, password, secrets.token_bytes(SALT_BYTES))
+        for mechanism in MECHANISMS
     )
 
 

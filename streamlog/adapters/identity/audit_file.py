@@ -96,44 +96,46 @@ class AuditFile:
     def _flush(self) -> None:
         events = [self._event_queue.get() for _ in range(self._event_queue.qsize())]
         lines = list(map(_json_line, events))
-        if unreported := self._dropped_count - self._drops_reported_in_file:
+        if unreported_drop_count := self._dropped_count - self._drops_reported_in_file:
             now = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-            lines.append(_json_line({"time": now, "event": "events_dropped", "count": unreported}))
+            lines.append(
+                _json_line({"time": now, "event": "events_dropped", "count": unreported_drop_count})
+            )
         try:
             if lines:
                 self._append(b"".join(lines))
-            self._drops_reported_in_file += unreported
+            self._drops_reported_in_file += unreported_drop_count
         except OSError as error:
             self._drops_from_write_errors += len(events)
             self._log_dropped_events(str(error))
 
     def _append(self, lines: bytes) -> None:
         self._rotate_if_needed(len(lines))
-        before = os.fstat(self._file.fileno())
+        initial_stat = os.fstat(self._file.fileno())
         try:
             while lines:
                 lines = lines[self._file.write(lines) :]
-            if stat.S_ISREG(before.st_mode):
+            if stat.S_ISREG(initial_stat.st_mode):
                 os.fsync(self._file)
         except OSError:
             with suppress(OSError):
-                self._file.truncate(before.st_size)
+                self._file.truncate(initial_stat.st_size)
             raise
 
     def _rotate_if_needed(self, coming_bytes: int) -> None:
         """Rotate the file if `coming_bytes` would not fit, and reopen it if it was renamed or deleted."""
         path = self._path
         # A link, such as /dev/stdout, is not ours to rename.
-        is_own = path.is_file() and not path.is_symlink()
-        if is_own and path.stat().st_size + coming_bytes > FILE_BYTES_MAX:
+        can_rotate = path.is_file() and not path.is_symlink()
+        if can_rotate and path.stat().st_size + coming_bytes > FILE_BYTES_MAX:
             names = [path, *(Path(f"{path}.{age + 1}") for age in range(ROTATED_FILES_KEPT))]
             for age in reversed(range(ROTATED_FILES_KEPT)):
                 with suppress(FileNotFoundError):
                     names[age].replace(names[age + 1])
         if not (path.exists() and os.path.samestat(path.stat(), os.fstat(self._file.fileno()))):
-            old = self._file
+            old_file = self._file
             self._file = _open_for_append(path)
-            old.close()
+            old_file.close()
 
 
 def _open_for_append(path: Path) -> BinaryIO:

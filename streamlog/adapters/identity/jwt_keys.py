@@ -66,18 +66,22 @@ def parse_json_object(document: bytes) -> dict[str, Any]:
 
 def parse_keys(document: bytes) -> SigningKeys:
     """Return the usable keys of a JWK set, and ignore the others (RFC 7517 §5). Raises ValueError."""
-    listed = parse_json_object(document).get("keys")
-    if not isinstance(listed, list) or len(listed) > KEYS_MAX:
+    jwk_entries = parse_json_object(document).get("keys")
+    if not isinstance(jwk_entries, list) or len(jwk_entries) > KEYS_MAX:
         raise ValueError(f"the answer is not a JWK set of at most {KEYS_MAX} keys")
     keys: dict[tuple[str | None, str], jwt.PyJWK] = {}
-    for each in listed:
+    for jwk_entry in jwk_entries:
         # A key with "d" has its private part published, so anybody could sign with it.
-        if not isinstance(each, dict) or each.get("use", "sig") != "sig" or "d" in each:
+        if (
+            not isinstance(jwk_entry, dict)
+            or jwk_entry.get("use", "sig") != "sig"
+            or "d" in jwk_entry
+        ):
             continue
         with suppress(*_MALFORMED_INPUT_ERRORS):
-            for algorithm in ALGORITHMS[each.get("crv") or each["kty"]]:
-                if each.get("alg", algorithm) == algorithm:
-                    key = jwt.PyJWK(each, algorithm)
+            for algorithm in ALGORITHMS[jwk_entry.get("crv") or jwk_entry["kty"]]:
+                if jwk_entry.get("alg", algorithm) == algorithm:
+                    key = jwt.PyJWK(jwk_entry, algorithm)
                     if key.key_type != "RSA" or key.key.key_size in RSA_BITS:
                         keys[key.key_id, algorithm] = key
     if len({key_id for key_id, _ in keys}) == 1:  # Tokens need not name the only key.
@@ -101,9 +105,9 @@ class JwtVerifier:
         The existing object is kept for each unchanged key, because a token that was verified earlier
         stays valid only while that same object is among the trusted keys.
         """
-        old = self.keys
+        old_keys = self.keys
         self.keys = {
-            name: old[name] if name in old and old[name].key == key.key else key
+            name: old_keys[name] if name in old_keys and old_keys[name].key == key.key else key
             for name, key in keys.items()
         }
 
@@ -182,10 +186,10 @@ def _find_claim(claims: Mapping[str, Any], name: str) -> object:
 
     If no claim has the exact name, its dots are a path, as in Keycloak's `realm_access.roles`.
     """
-    found: object = claims
+    claim: object = claims
     for part in [name] if name in claims else name.split("."):
-        found = found.get(part) if isinstance(found, dict) else None
-    return found
+        claim = claim.get(part) if isinstance(claim, dict) else None
+    return claim
 
 
 def _user_from_claims(claims: Mapping[str, Any], name: str) -> str:
@@ -207,11 +211,11 @@ def _user_from_claims(claims: Mapping[str, Any], name: str) -> str:
 
 
 def _roles_from_claims(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    if not name or (found := _find_claim(claims, name)) is None:
+    if not name or (claim := _find_claim(claims, name)) is None:
         return ()
-    if name in _SCOPE_CLAIMS and isinstance(found, str):
-        found = found.split()
-    roles = found if isinstance(found, list) else [found]
+    if name in _SCOPE_CLAIMS and isinstance(claim, str):
+        claim = claim.split()
+    roles = claim if isinstance(claim, list) else [claim]
     if not all(isinstance(role, str) for role in roles):
         raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
     # No ACL can name an invalid role, and a lone surrogate could not be encoded in a response.

@@ -64,8 +64,8 @@ class OidcProvider:
         try:
             self._new_tls_context()
         except OSError as error:
-            why = f"cannot be read as certificates in PEM: {error.strerror}"
-            raise unusable_file_error("oidc.ca.file", config.oidc_ca_file, why) from error
+            reason = f"cannot be read as certificates in PEM: {error.strerror}"
+            raise unusable_file_error("oidc.ca.file", config.oidc_ca_file, reason) from error
         self._verifier = JwtVerifier(config)
         self._fetch_error = ""
         """Why the last fetch failed, or "" if it succeeded."""
@@ -164,8 +164,10 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
     Raises ValueError if the document names another issuer, or the URL is not protected by TLS.
     """
     content = parse_json_object(discovery)
-    if (named := content.get("issuer")) != issuer:
-        raise ValueError(f"oidc.issuer is {issuer!r}, but the provider calls itself {named!r}")
+    if (reported_issuer := content.get("issuer")) != issuer:
+        raise ValueError(
+            f"oidc.issuer is {issuer!r}, but the provider calls itself {reported_issuer!r}"
+        )
     url = str(content.get("jwks_uri"))
     if not is_https_or_loopback_url(url) or urlsplit(url).scheme not in {
         "https",
@@ -177,31 +179,31 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
 
 async def _http_get(url: str, tls: ssl.SSLContext) -> bytes:
     """Return the body of an HTTP GET. Raises OSError or ValueError."""
-    parts = urlsplit(url)
-    port, context = (HTTPS_PORT, tls) if parts.scheme == "https" else (HTTP_PORT, None)
-    target = f"{parts.path or '/'}?{parts.query}".removesuffix("?")
-    host = parts.netloc.rpartition("@")[2]
+    url_parts = urlsplit(url)
+    port, context = (HTTPS_PORT, tls) if url_parts.scheme == "https" else (HTTP_PORT, None)
+    target = f"{url_parts.path or '/'}?{url_parts.query}".removesuffix("?")
+    host = url_parts.netloc.rpartition("@")[2]
     request = (
         f"GET {target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: streamlog\r\n"
         "Accept: application/json, */*\r\nAccept-Encoding: identity\r\nConnection: close\r\n\r\n"
     )
     async with asyncio.timeout(FETCH_TIMEOUT_S):
         reader, writer = await asyncio.open_connection(
-            parts.hostname, parts.port or port, ssl=context
+            url_parts.hostname, url_parts.port or port, ssl=context
         )
         try:
             writer.write(request.encode())
             await reader.readexactly(RESPONSE_BYTES_MAX + 1)
-        except asyncio.IncompleteReadError as ended:
-            return await asyncio.to_thread(_parse_response_body, ended.partial)
+        except asyncio.IncompleteReadError as end_of_stream:
+            return await asyncio.to_thread(_parse_response_body, end_of_stream.partial)
         finally:
             if not writer.is_closing():
                 writer.transport.abort()
     raise ValueError(f"the answer has more than {RESPONSE_BYTES_MAX} bytes")
 
 
-def _parse_response_body(received: bytes) -> bytes:
-    source = SimpleNamespace(makefile=lambda _: io.BytesIO(received))
+def _parse_response_body(raw_response: bytes) -> bytes:
+    source = SimpleNamespace(makefile=lambda _: io.BytesIO(raw_response))
     try:
         with HTTPResponse(cast("socket.socket", source)) as response:
             response.begin()
@@ -209,5 +211,5 @@ def _parse_response_body(received: bytes) -> bytes:
                 return response.read(RESPONSE_BYTES_MAX)
     except HTTPException as error:
         raise ValueError("the answer is not HTTP, or is cut off") from error
-    moved = "; redirects are not followed" if response.getheader("Location") else ""
-    raise ValueError(f"HTTP status {response.status}{moved}")
+    redirect_note = "; redirects are not followed" if response.getheader("Location") else ""
+    raise ValueError(f"HTTP status {response.status}{redirect_note}")

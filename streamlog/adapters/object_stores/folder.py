@@ -52,16 +52,18 @@ class FolderStore:
         return sorted(await self._run_on_thread("list", folder, self._list_recursively))
 
     def _list_recursively(self, folder: Path) -> list[StoredObject]:
-        found: list[StoredObject] = []
+        stored_objects: list[StoredObject] = []
         with suppress(FileNotFoundError):
             for path in folder.iterdir():
                 if path.is_dir():
-                    found += self._list_recursively(path)
+                    stored_objects += self._list_recursively(path)
                     continue
                 with suppress(FileNotFoundError):
                     stat, name = path.stat(), str(path.relative_to(self._root))
-                    found.append(StoredObject(name, stat.st_size, stat.st_mtime_ns // 1_000_000))
-        return found
+                    stored_objects.append(
+                        StoredObject(name, stat.st_size, stat.st_mtime_ns // 1_000_000)
+                    )
+        return stored_objects
 
     async def _run_on_thread(
         self, verb: str, name: str, work: Callable[[Path], _ResultT]

@@ -62,7 +62,7 @@ class S3Store:
 
     def __init__(self, location: str, environment: Mapping[str, str]) -> None:
         """Raise ValueError if the location or the AWS_* variables are not valid."""
-        if (found := _LOCATION_PATTERN.fullmatch(location)) is None:
+        if (location_match := _LOCATION_PATTERN.fullmatch(location)) is None:
             raise ValueError(
                 f"the location {redact_urls(location)!r} is not valid; write s3://BUCKET/PREFIX with"
                 " letters, digits, '.', '-' and '_', and give a server's address in AWS_ENDPOINT_URL"
@@ -78,8 +78,8 @@ class S3Store:
             options["root_certificate"] = certificates
         self._create_s3_client = partial(
             obstore.store.S3Store,
-            found[1],
-            prefix=found[2][1:] or None,
+            location_match[1],
+            prefix=location_match[2][1:] or None,
             client_options=options,
             retry_config={"max_retries": RETRIES},
         )
@@ -98,12 +98,12 @@ class S3Store:
         self._lacks_conditional_writes = False
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        used = self._store
+        attempted_store = self._store
         try:
             await self._put_once(name, content, exclusive=exclusive)
         except _ChecksumRequired:
-            if self._store is used:
-                if "checksum_algorithm" in used.config:
+            if self._store is attempted_store:
+                if "checksum_algorithm" in attempted_store.config:
                     raise
                 # This loads the system's certificates, which takes too long for the event loop.
                 self._store = await asyncio.to_thread(
@@ -122,21 +122,25 @@ class S3Store:
         with self._translating_errors("read", name):
             if length:
                 return bytes(await self._store.get_range_async(name, start=start, length=length))
-            whole = await (await self._store.get_async(name)).bytes_async()
-            return bytes(whole)[start:][:length]
+            object_content = await (await self._store.get_async(name)).bytes_async()
+            return bytes(object_content)[start:][:length]
 
     async def delete(self, name: str) -> None:
         with suppress(ObjectMissing), self._translating_errors("delete", name):
             await self._store.delete_async(name)
 
     async def list_objects(self, folder: str) -> list[StoredObject]:
-        found: list[StoredObject] = []
+        stored_objects: list[StoredObject] = []
         with self._translating_errors("list", folder):
             async for page in self._store.list(folder, chunk_size=1_000):
-                for each in page:
-                    modified_at_ms = int(each["last_modified"].timestamp() * 1_000)
-                    found.append(StoredObject(each["path"], each["size"], modified_at_ms))
-        return sorted(found)
+                for object_metadata in page:
+                    modified_at_ms = int(object_metadata["last_modified"].timestamp() * 1_000)
+                    stored_objects.append(
+                        StoredObject(
+                            object_metadata["path"], object_metadata["size"], modified_at_ms
+                        )
+                    )
+        return sorted(stored_objects)
 
     @contextmanager
     def _translating_errors(
@@ -149,34 +153,40 @@ class S3Store:
         try:
             yield
         except (BaseError, OSError, NotImplementedError) as error:
-            text = str(error)
+            error_text = str(error)
             code = ""
             is_transient = False
-            status = found[1] if (found := re.search(r"status code: (\d{3})", text)) else ""
-            if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", text):
-                code = answer[1]
-                why = f"{answer[2]} ({code})"
-            elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', text):
+            status = (
+                status_match[1]
+                if (status_match := re.search(r"status code: (\d{3})", error_text))
+                else ""
+            )
+            if server_error_match := re.search(
+                r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", error_text
+            ):
+                code = server_error_match[1]
+                reason = f"{server_error_match[2]} ({code})"
+            elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', error_text):
                 code = "".join(causes[-1])
-                why = f"{self._server_name} cannot be reached ({code})"
+                reason = f"{self._server_name} cannot be reached ({code})"
             else:
-                why = text.partition("\n")[0][:500]
+                reason = error_text.partition("\n")[0][:500]
             if status:
                 is_transient = status in _TRANSIENT_STATUSES or code == "RequestTimeout"
-            elif "HttpError" in text:
+            elif "HttpError" in error_text:
                 is_transient = self._has_ever_succeeded and code != "InvalidCertificate"
-            kind = StoreUnavailable if is_transient else StoreFailed
+            error_class = StoreUnavailable if is_transient else StoreFailed
             if isinstance(error, AlreadyExistsError):
-                kind = ObjectExists
+                error_class = ObjectExists
             elif isinstance(error, FileNotFoundError) and code != "NoSuchBucket":
-                kind = ObjectMissing
-            elif status == "400" and re.search("(?i)content-md5|x-amz-checksum", why):
-                kind = _ChecksumRequired
-            elif exclusive and (status == "501" or "NotImplemented" in text):
-                kind = ExclusiveWriteUnsupported
+                error_class = ObjectMissing
+            elif status == "400" and re.search("(?i)content-md5|x-amz-checksum", reason):
+                error_class = _ChecksumRequired
+            elif exclusive and (status == "501" or "NotImplemented" in error_text):
+                error_class = ExclusiveWriteUnsupported
                 self._lacks_conditional_writes = True
-            message = f"cannot {verb} {name} in {self.location}: {why}{_ADVICE_BY_ERROR_CODE.get(code, '')}"
-            raise kind(redact_urls(message)) from None
+            message = f"cannot {verb} {name} in {self.location}: {reason}{_ADVICE_BY_ERROR_CODE.get(code, '')}"
+            raise error_class(redact_urls(message)) from None
         self._has_ever_succeeded = True
 
 
@@ -189,7 +199,7 @@ def _wait_for_library_threads() -> None:
     """
     deadline_s = time.monotonic() + EXIT_WAIT_S
     while time.monotonic() < deadline_s:
-        running = sys._current_frames().keys()  # noqa: SLF001 - this function is documented
-        if running <= {each.ident for each in threading.enumerate()}:
+        running_thread_ids = sys._current_frames().keys()  # noqa: SLF001 - this function is documented
+        if running_thread_ids <= {thread.ident for thread in threading.enumerate()}:
             return
         time.sleep(0.001)

@@ -56,7 +56,7 @@ def s3_config_from_environment(environment: Mapping[str, str]) -> dict[str, str]
     config = {
         variable.removeprefix("AWS_").lower(): value for variable, value in set_variables.items()
     }
-    for variable in (each for each in _ENDPOINT_VARIABLES if each in environment):
+    for variable in (name for name in _ENDPOINT_VARIABLES if name in environment):
         # An empty value is refused too, because data for a private server must not go to Amazon.
         if not _ENDPOINT_URL_PATTERN.fullmatch(endpoint := environment[variable].strip()):
             raise ValueError(

@@ -153,18 +153,18 @@ class PeerChannel:
         connection = self._idle_connections.take()
         if connection is None:
             return None
-        accepted = False
+        was_accepted = False
         try:
             if self._peer_trust.may_reuse_connection(connection):
                 with suppress(CallFailed, TimeoutError):
                     async with asyncio.timeout(reuse.ACCEPT_TIMEOUT_MS / 1_000):
                         await reuse.begin_call(connection, method)
-                    accepted = True
+                    was_accepted = True
         finally:
-            if not accepted:
+            if not was_accepted:
                 connection.close_idle()
                 self._idle_connections.clear()  # The other idle connections are probably broken too.
-        return connection if accepted else None
+        return connection if was_accepted else None
 
     async def _begin_call_on_new_connection(self, method: str) -> ClientConnection | None:
         """Open a reusable connection, announce a unary call on it, and return it. Raises CallFailed.
@@ -228,11 +228,11 @@ class PeerChannel:
     async def close(self) -> None:
         self._is_open = False
         self._idle_connections.clear()
-        opening = list(self._opening_streams)
-        for stream in opening:
+        opening_streams = list(self._opening_streams)
+        for stream in opening_streams:
             stream.cancel()
-        if opening:
-            await asyncio.wait([stream.opening_task for stream in opening])
+        if opening_streams:
+            await asyncio.wait([stream.opening_task for stream in opening_streams])
         connections = list(self._connections)
         for connection in connections:
             connection.cancel()
@@ -256,19 +256,19 @@ class PeerChannel:
         if any(connection.is_broken for connection in self._connections):
             # A caller that saw the failure may retry before that connection has closed.
             self._endpoint_cache.forget(self._address)
-        known = self._endpoint_cache.cached.get(self._address)
-        if known is not None:
+        cached_endpoint = self._endpoint_cache.cached.get(self._address)
+        if cached_endpoint is not None:
             with suppress(OSError):  # The node may have restarted on another port.
-                return await self._connect(known, method)
+                return await self._connect(cached_endpoint, method)
         try:
             endpoint = await self._endpoint_cache.discover(self._address, CONNECT_TIMEOUT_MS)
         except CallFailed:
             # Try the last endpoint, so that a flooded client port cannot isolate the node.
-            last = self._endpoint_cache.last_known_endpoints.get(self._address)
-            if known is None and last is not None and last.tls:
+            last_endpoint = self._endpoint_cache.last_known_endpoints.get(self._address)
+            if cached_endpoint is None and last_endpoint is not None and last_endpoint.tls:
                 with suppress(OSError):
-                    connection = await self._connect(last, method)
-                    self._endpoint_cache.cached[self._address] = last
+                    connection = await self._connect(last_endpoint, method)
+                    self._endpoint_cache.cached[self._address] = last_endpoint
                     return connection
             raise
         try:

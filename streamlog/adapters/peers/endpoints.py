@@ -114,31 +114,31 @@ class PeerEndpointCache:
         self, address: str, request: bytes, timeout_ms: float
     ) -> bytes:
         """Call `PeerEndpoint`, trying both clear text and TLS. Raises CallFailed."""
-        own = self._certificates.listener
-        first = self._uses_tls_by_address.get(address, self._tries_tls_first)
+        listener_tls = self._certificates.listener
+        tries_tls_first = self._uses_tls_by_address.get(address, self._tries_tls_first)
         failures = []
-        for tls in (first, not first):
-            ca = (own.ca if own else b"") if tls else None
+        for uses_tls in (tries_tls_first, not tries_tls_first):
+            ca = (listener_tls.ca if listener_tls else b"") if uses_tls else None
             try:
-                answer = await call_once(
+                response = await call_once(
                     address, f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}", request, timeout_ms, ca
                 )
             except CallFailed as failure:
                 if failure.code is not StatusCode.UNAVAILABLE:
                     raise
                 if "Connection refused" in failure.message and (
-                    own is None or await _has_one_ip_address(address)
+                    listener_tls is None or await _has_one_ip_address(address)
                 ):
                     # The node is down. Trying TLS could load the public CAs, and a node that has
                     # started meanwhile would log the wrong protocol as a failed handshake.
                     raise
                 failures.append(failure)
             else:
-                _put_in_bounded_cache(self._uses_tls_by_address, address, tls)
-                return answer
-        for error_text in (each.message.removeprefix(f"{address}: ") for each in failures):
+                _put_in_bounded_cache(self._uses_tls_by_address, address, uses_tls)
+                return response
+        for error_text in (failure.message.removeprefix(f"{address}: ") for failure in failures):
             if _NO_TLS_ERROR not in error_text and any(
-                words in error_text.lower() for words in _BAD_CERTIFICATE_PHRASES
+                phrase in error_text.lower() for phrase in _BAD_CERTIFICATE_PHRASES
             ):
                 reason = (
                     "its certificate is not valid for that host, or not from a CA in tls.ca.file"

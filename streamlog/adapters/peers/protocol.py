@@ -204,10 +204,10 @@ class PeerConnection(asyncio.Protocol):
         try:
             if self._partial_preface is not None:
                 self._partial_preface += data
-                taken = self._handle_preface(self._partial_preface)
-                if taken is None:
+                preface_size_bytes = self._handle_preface(self._partial_preface)
+                if preface_size_bytes is None:
                     return
-                data = self._partial_preface[taken:]
+                data = self._partial_preface[preface_size_bytes:]
                 self._partial_preface = None
             for kind, payload in self._frame_reader.feed(data):
                 if self._is_discarding_input:
@@ -215,8 +215,8 @@ class PeerConnection(asyncio.Protocol):
                 self._handle_frame(kind, payload)
         except MalformedStream as error:
             self._on_malformed_stream(error)
-        full = self._has_more_unread_than(UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX)
-        if full and not self._reading_paused and not self._transport.is_closing():
+        is_buffer_full = self._has_more_unread_than(UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX)
+        if is_buffer_full and not self._reading_paused and not self._transport.is_closing():
             self._reading_paused = True
             self._transport.pause_reading()
 

@@ -130,10 +130,10 @@ class ServerConnection(PeerConnection):
     # -- hooks -------------------------------------------------------------------------------
 
     def _handle_preface(self, data: bytes) -> int | None:
-        parsed = read_client_preface(data)
-        if parsed is None:
+        preface = read_client_preface(data)
+        if preface is None:
             return None
-        listener_id, method, taken = parsed
+        listener_id, method, preface_size_bytes = preface
         if listener_id != self._listener.listener_id:
             raise MalformedStream("it is meant for another process, which had this port before")
         assert self._transport is not None
@@ -145,7 +145,7 @@ class ServerConnection(PeerConnection):
         except CertificateRefused as error:
             self._listener.acceptor.log_refusal(self._host, str(error))
             self._end_call(CallFailed(StatusCode.PERMISSION_DENIED, str(error)))
-            return taken
+            return preface_size_bytes
         handlers = self._listener.stream_handlers
         handler = self._serve_unary_calls if method == UNARY_CALLS_METHOD else handlers.get(method)
         if handler is None:
@@ -154,7 +154,7 @@ class ServerConnection(PeerConnection):
             caller = Principal(PrincipalKind.NODE, str(self._node_id or ""))
             self.call = IncomingCall(method, caller, PEER_LISTENER_NAME, self.peer)
             self.handler_task = self._loop.create_task(self._run_handler(handler))
-        return taken
+        return preface_size_bytes
 
     def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
         if kind is not FrameType.HALF_CLOSE or self._peer_finished_sending:
@@ -182,19 +182,19 @@ class ServerConnection(PeerConnection):
     # -- the life of a call ------------------------------------------------------------------
 
     async def _run_handler(self, handler: StreamHandler) -> None:
-        answer: CallFailed | None = None
+        call_failure: CallFailed | None = None
         try:
             await handler(self)
         except CallFailed as failure:
-            answer = failure
+            call_failure = failure
         except asyncio.CancelledError as error:
             # If this task itself was not cancelled, a cancellation leaked from the handler.
             task = asyncio.current_task()
-            cancelled = task is not None and task.cancelling() > 0
-            answer = _STOPPING_ERROR if cancelled else self._log_internal_error(error)
+            was_cancelled = task is not None and task.cancelling() > 0
+            call_failure = _STOPPING_ERROR if was_cancelled else self._log_internal_error(error)
         except Exception as error:
-            answer = self._log_internal_error(error)
-        self._end_call(answer)
+            call_failure = self._log_internal_error(error)
+        self._end_call(call_failure)
 
     async def _serve_unary_calls(self, _stream: ServerStream) -> None:
         """Serve one unary call after another, while the connection may be reused."""
@@ -356,17 +356,17 @@ class PeerPortListener:
         for connection in connections:
             connection.close_after_flush()
         if connections:
-            closed = [connection.closed for connection in connections]
-            await asyncio.wait(closed, timeout=_CLOSE_TIMEOUT_MS / 1_000)
+            close_futures = [connection.closed for connection in connections]
+            await asyncio.wait(close_futures, timeout=_CLOSE_TIMEOUT_MS / 1_000)
             for connection in connections:
                 connection.abort()
-            await asyncio.wait(closed)
+            await asyncio.wait(close_futures)
 
     async def _wait_for_handlers(self, timeout_ms: float | None) -> None:
         tasks = [
-            c.handler_task
-            for c in self._connections
-            if c.handler_task is not None and not c.handler_task.done()
+            connection.handler_task
+            for connection in self._connections
+            if connection.handler_task is not None and not connection.handler_task.done()
         ]
         if tasks:
             await asyncio.wait(tasks, timeout=None if timeout_ms is None else timeout_ms / 1_000)

@@ -69,13 +69,19 @@ class PeerTrust:
         `tls` is this node's certificates in that handshake. Raises CertificateRefused.
         """
         certificate = transport.get_extra_info("peercert")
-        names = certificate.get("subjectAltName", ())
-        node_id = node_id_in_uris(name for kind, name in names if kind == "URI")
+        alt_names = certificate.get("subjectAltName", ())
+        node_id = node_id_in_uris(name for kind, name in alt_names if kind == "URI")
         if node_id is None:
-            subject = ", ".join("=".join(part) for each in certificate["subject"] for part in each)
+            subject = ", ".join(
+                "=".join(attribute)
+                for name_component in certificate["subject"]
+                for attribute in name_component
+            )
             raise CertificateRefused(f"the certificate of {subject!r} has no URI streamlog:node:N")
-        ends_ms = min(tls.expires_at_ms, ssl.cert_time_to_seconds(certificate["notAfter"]) * 1_000)
-        self._verified_peers[connection] = _VerifiedPeer(node_id, ends_ms, tls)
+        expires_at_ms = min(
+            tls.expires_at_ms, ssl.cert_time_to_seconds(certificate["notAfter"]) * 1_000
+        )
+        self._verified_peers[connection] = _VerifiedPeer(node_id, expires_at_ms, tls)
         connection.closed.add_done_callback(lambda _: self._verified_peers.pop(connection))
         return node_id
 
@@ -92,33 +98,33 @@ class PeerTrust:
         It is not if this node has reloaded its certificates since the handshake, or if
         `close_untrusted_connections` would close the connection.
         """
-        verified = self._verified_peers.get(connection)
-        if verified is None:
+        verified_peer = self._verified_peers.get(connection)
+        if verified_peer is None:
             return not connection.closed.done()  # An open one uses clear text.
         try:
-            self._check_still_trusted(verified)
+            self._check_still_trusted(verified_peer)
         except CertificateRefused:
             return False
-        return verified.tls is self.tls
+        return verified_peer.tls is self.tls
 
     def close_untrusted_connections(self) -> None:
         """Close each connection whose certificate has expired, or whose CA or node has been removed."""
-        limit = LogRateLimiter(time.monotonic)
-        for connection, verified in list(self._verified_peers.items()):
+        log_limit = LogRateLimiter(time.monotonic)
+        for connection, verified_peer in list(self._verified_peers.items()):
             try:
-                self._check_still_trusted(verified)
+                self._check_still_trusted(verified_peer)
             except CertificateRefused as error:
-                if limit.allows(str(verified.node_id), str(error)):
+                if log_limit.allows(str(verified_peer.node_id), str(error)):
                     _LOG.info(
                         "peer_connection_ended",
                         extra={"peer": connection.peer, "reason": str(error)},
                     )
                 connection.abort()
 
-    def _check_still_trusted(self, verified: _VerifiedPeer) -> None:
+    def _check_still_trusted(self, verified_peer: _VerifiedPeer) -> None:
         assert self.tls is not None
-        self.check_not_removed(verified.node_id)
-        if time.time() * 1_000 > verified.expires_at_ms:
+        self.check_not_removed(verified_peer.node_id)
+        if time.time() * 1_000 > verified_peer.expires_at_ms:
             raise CertificateRefused("a certificate of the connection has expired")
-        if not all(ca in self.tls.ca for ca in verified.tls.ca.split(_PEM_BEGINNING)):
+        if not all(ca in self.tls.ca for ca in verified_peer.tls.ca.split(_PEM_BEGINNING)):
             raise CertificateRefused("a CA was removed from peer.ca.file after the handshake")

@@ -105,7 +105,7 @@ class Acceptor(ABC):
 
     @abstractmethod
     async def _establish_connection(
-        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+        self, client_socket: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         """Run the TLS handshake, if any, and hand the socket to an asyncio transport. Raises OSError.
 
@@ -116,47 +116,48 @@ class Acceptor(ABC):
         if bound in self._listening_sockets:
             self._loop.add_reader(bound.fileno(), self._accept_waiting_sockets, bound)
 
-    def _accept_waiting_sockets(self, bound: socket.socket) -> None:
+    def _accept_waiting_sockets(self, listening_socket: socket.socket) -> None:
         for _ in range(_ACCEPTS_PER_TURN):
             try:
-                accepted, (host, port, *_) = bound.accept()
+                client_socket, (host, port, *_) = listening_socket.accept()
             except (BlockingIOError, ConnectionError):
                 return
             except OSError:  # out of descriptors or memory; the socket stays readable
-                self._loop.remove_reader(bound.fileno())
-                self._loop.call_later(_ACCEPT_PAUSE_S, self._start_accepting, bound)
+                self._loop.remove_reader(listening_socket.fileno())
+                self._loop.call_later(_ACCEPT_PAUSE_S, self._start_accepting, listening_socket)
                 return
-            accepted.setblocking(False)
+            client_socket.setblocking(False)
             self._evict_handshake_if_full(host)
-            task = self._loop.create_task(self._run_handshake(accepted, host, port))
+            task = self._loop.create_task(self._run_handshake(client_socket, host, port))
             self._tasks.add(task)
             self._hosts_by_handshake_task[task] = host
-            task.add_done_callback(partial(self._on_handshake_ended, accepted))
+            task.add_done_callback(partial(self._on_handshake_ended, client_socket))
 
     def _evict_handshake_if_full(self, host: str) -> None:
         if self._is_at_handshake_limit(host):
-            oldest = oldest_client_of_busiest_address(self._hosts_by_handshake_task)
-            oldest.cancel()
+            oldest_handshake = oldest_client_of_busiest_address(self._hosts_by_handshake_task)
+            oldest_handshake.cancel()
             self.log_refusal(
-                self._hosts_by_handshake_task.pop(oldest), "too many handshakes are under way"
+                self._hosts_by_handshake_task.pop(oldest_handshake),
+                "too many handshakes are under way",
             )
 
-    def _on_handshake_ended(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
+    def _on_handshake_ended(self, client_socket: socket.socket, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         self._hosts_by_handshake_task.pop(task, None)
-        accepted.close()
+        client_socket.close()
 
-    async def _run_handshake(self, accepted: socket.socket, host: str, port: int) -> None:
+    async def _run_handshake(self, client_socket: socket.socket, host: str, port: int) -> None:
         try:
             async with asyncio.timeout(self._handshake_timeout_ms / 1_000) as deadline:
                 if self._is_proxy(host):
-                    if (header := await self._read_proxy_header(accepted, host)) is None:
+                    if (header := await self._read_proxy_header(client_socket, host)) is None:
                         return
                     host, port = header.client or (host, port)
                     self._hosts_by_handshake_task[
                         cast("asyncio.Task[None]", asyncio.current_task())
                     ] = host
-                await self._establish_connection(accepted, host, port, deadline)
+                await self._establish_connection(client_socket, host, port, deadline)
         except TimeoutError:
             self.log_refusal(
                 host, f"no handshake within {self._handshake_timeout_ms} ms (handshake.timeout.ms)"
@@ -174,32 +175,34 @@ class Acceptor(ABC):
         address = ip_address(host.removeprefix("::ffff:"))
         return any(address in network for network in self._proxy_networks)
 
-    async def _read_proxy_header(self, accepted: socket.socket, host: str) -> ProxyHeader | None:
+    async def _read_proxy_header(
+        self, client_socket: socket.socket, host: str
+    ) -> ProxyHeader | None:
         """Read the PROXY protocol header, but no bytes after it. Return None to refuse the connection."""
-        consumed = b""
+        consumed_data = b""
         # A health check may connect and leave without a word, and that is not worth a log line.
         with suppress(ConnectionError):
-            while waiting := await self._peek(accepted, HEADER_BYTES_MAX):
+            while peeked_data := await self._peek(client_socket, HEADER_BYTES_MAX):
                 try:
-                    header = parse_header(consumed + waiting)
+                    header = parse_header(consumed_data + peeked_data)
                 except ValueError as error:
                     self.log_refusal(host, f"{error}, and proxy.protocol lists its address")
                     break
                 if header is not None:
-                    accepted.recv(header.size_bytes - len(consumed))
+                    client_socket.recv(header.size_bytes - len(consumed_data))
                     return header
-                consumed += accepted.recv(len(waiting))
+                consumed_data += client_socket.recv(len(peeked_data))
         return None
 
-    async def _peek(self, accepted: socket.socket, bytes_max: int = 1) -> bytes:
+    async def _peek(self, client_socket: socket.socket, bytes_max: int = 1) -> bytes:
         """Wait for the next bytes, and return them without consuming them."""
-        readable = asyncio.Event()
-        self._loop.add_reader(accepted.fileno(), readable.set)
+        readable_event = asyncio.Event()
+        self._loop.add_reader(client_socket.fileno(), readable_event.set)
         try:
-            await readable.wait()
+            await readable_event.wait()
         finally:
-            self._loop.remove_reader(accepted.fileno())
-        return accepted.recv(bytes_max, socket.MSG_PEEK)
+            self._loop.remove_reader(client_socket.fileno())
+        return client_socket.recv(bytes_max, socket.MSG_PEEK)
 
 
 class PeerAcceptor(Acceptor):
@@ -228,13 +231,13 @@ class PeerAcceptor(Acceptor):
         return len(hosts) >= HANDSHAKES_MAX or hosts.count(host) >= HANDSHAKES_PER_ADDRESS_MAX
 
     async def _establish_connection(
-        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+        self, client_socket: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         del port, deadline  # A node's TLS handshake is never queued, so its deadline stays.
-        first = None if self._peer_trust.tls is None else await self._peek(accepted)
-        if first == b"":
+        first_byte = None if self._peer_trust.tls is None else await self._peek(client_socket)
+        if first_byte == b"":
             return  # a probe of the port
-        tls = self._peer_trust.tls if first == TLS_HANDSHAKE_FIRST_BYTE else None
+        tls = self._peer_trust.tls if first_byte == TLS_HANDSHAKE_FIRST_BYTE else None
         if tls is None and self._peer_trust.is_tls_required:
             self.log_refusal(host, "it speaks clear text, and peer.tls is required")
             return
@@ -242,7 +245,7 @@ class PeerAcceptor(Acceptor):
         try:
             await self._loop.connect_accepted_socket(
                 lambda: protocol,
-                socket.socket(fileno=accepted.detach()),
+                socket.socket(fileno=client_socket.detach()),
                 ssl=None if tls is None else tls.server_context,
             )
         except asyncio.CancelledError:
@@ -252,20 +255,22 @@ class PeerAcceptor(Acceptor):
 
 async def _bind_all_addresses(host: str, port: int) -> list[socket.socket]:
     """Return a listening socket for each address of the host, all on the same port."""
-    found = await asyncio.get_running_loop().getaddrinfo(
+    address_infos = await asyncio.get_running_loop().getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
-    places = list(dict.fromkeys((family, target) for family, _, _, _, target in found))
+    bind_targets = list(
+        dict.fromkeys((family, target) for family, _, _, _, target in address_infos)
+    )
     for attempt in range(_PORT_ATTEMPTS):
         sockets: list[socket.socket] = []
         try:
-            for family, target in places:
-                chosen = sockets[0].getsockname()[1] if sockets else port
-                sockets.append(_listening_socket(family, (target[0], chosen, *target[2:])))
+            for family, target in bind_targets:
+                chosen_port = sockets[0].getsockname()[1] if sockets else port
+                sockets.append(_listening_socket(family, (target[0], chosen_port, *target[2:])))
             return sockets
         except OSError as error:
-            for opened in sockets:
-                opened.close()
+            for opened_socket in sockets:
+                opened_socket.close()
             # The port that the system chose for one address may be taken on another.
             if port or error.errno != errno.EADDRINUSE or attempt == _PORT_ATTEMPTS - 1:
                 raise

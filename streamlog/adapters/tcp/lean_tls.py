@@ -24,19 +24,19 @@ _LOG = logging.getLogger(__name__)
 
 
 async def accept_tls(
-    accepted: socket.socket, context: ssl.SSLContext, protocol: asyncio.Protocol
+    client_socket: socket.socket, context: ssl.SSLContext, protocol: asyncio.Protocol
 ) -> asyncio.Transport:
     """Run the server's TLS handshake on an accepted socket, and return a transport for `protocol`.
 
     The transport owns the socket from then on. Raises OSError.
     """
     loop = asyncio.get_running_loop()
-    secured = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
+    tls_socket = context.wrap_socket(client_socket, server_side=True, do_handshake_on_connect=False)
     try:
         while True:
             try:
-                secured.do_handshake()
-                return _LeanTlsTransport(secured, protocol)
+                tls_socket.do_handshake()
+                return _LeanTlsTransport(tls_socket, protocol)
             except ssl.SSLWantReadError:
                 watch = loop.add_reader
                 unwatch = loop.remove_reader
@@ -45,14 +45,14 @@ async def accept_tls(
                 unwatch = loop.remove_writer
             except ssl.SSLEOFError:
                 raise ConnectionAbortedError from None
-            ready = asyncio.Event()
-            watch(secured.fileno(), ready.set)
+            ready_event = asyncio.Event()
+            watch(tls_socket.fileno(), ready_event.set)
             try:
-                await ready.wait()
+                await ready_event.wait()
             finally:
-                unwatch(secured.fileno())
+                unwatch(tls_socket.fileno())
     except BaseException:
-        secured.close()
+        tls_socket.close()
         raise
 
 

@@ -120,26 +120,26 @@ class TcpListener(Acceptor):
         return len(self._hosts_by_handshake_task) >= self._pool.pending_handshakes_max
 
     async def _establish_connection(
-        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+        self, client_socket: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         if not self._services or not self._may_accept_from_host(host):
             return
         if not self._protocol.has_tls:
-            await self._open_stream(accepted, host, port, None)
+            await self._open_stream(client_socket, host, port, None)
             return
-        if (greeting := self._services[0].before_tls) and not self._websocket_factory:
-            await self._loop.sock_sendall(accepted, greeting(self._listener_config.name))
-        if (first := await self._peek(accepted, _PEEKED_BYTES)).startswith(
+        if (build_greeting := self._services[0].before_tls) and not self._websocket_factory:
+            await self._loop.sock_sendall(client_socket, build_greeting(self._listener_config.name))
+        if (first_data := await self._peek(client_socket, _PEEKED_BYTES)).startswith(
             TLS_HANDSHAKE_FIRST_BYTE
         ):
-            await self._open_with_tls(accepted, host, port, deadline)
-        elif has_proxy_signature(first):
+            await self._open_with_tls(client_socket, host, port, deadline)
+        elif has_proxy_signature(first_data):
             self.log_refusal(host, _UNLISTED_PROXY_REASON)
-        elif first:
+        elif first_data:
             self.log_refusal(host, f"it speaks clear text: {self._tls_required_advice()}")
 
     async def _open_with_tls(
-        self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
+        self, client_socket: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
         deadline.reschedule(None)  # The wait is not the client's fault.
         await self._pool.tls_handshake_slots.acquire(host)
@@ -147,11 +147,11 @@ class TcpListener(Acceptor):
             async with self._pool.tls_start_semaphore:
                 await asyncio.sleep(0)
             deadline.reschedule(self._loop.time() + self._handshake_timeout_ms / 1_000)
-            if accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED:
+            if client_socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED:
                 raise ConnectionAbortedError
             tls = self._get_current_tls()
             await self._open_stream(
-                accepted,
+                client_socket,
                 host,
                 port,
                 tls.mutual_context if self._protocol.is_mutual else tls.context,
@@ -160,37 +160,43 @@ class TcpListener(Acceptor):
             self._pool.tls_handshake_slots.release(host)
 
     async def _open_stream(
-        self, accepted: socket.socket, host: str, port: int, context: ssl.SSLContext | None
+        self, client_socket: socket.socket, host: str, port: int, context: ssl.SSLContext | None
     ) -> None:
-        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._keepalive_s:
-            enable_keepalive(accepted, self._keepalive_s)
+            enable_keepalive(client_socket, self._keepalive_s)
         if self._uses_small_buffers:  # Otherwise the kernel holds megabytes for each slow client.
-            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
+            client_socket.setsockopt(
+                socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX
+            )
         peer = f"{_grpc_peer_name(host)}:{port}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener_config.api == KAFKA else SocketStream()
         stream.on_proxy_header = partial(self.log_refusal, host, _UNLISTED_PROXY_REASON)
-        layer = (
+        websocket_layer = (
             self._websocket_factory(stream, refused=partial(self.log_refusal, host))
             if self._websocket_factory
             else None
         )
         if context is not None and self._uses_small_buffers:
-            transport = await accept_tls(accepted, context, layer or stream)
+            transport = await accept_tls(client_socket, context, websocket_layer or stream)
         else:
             transport, _ = await self._loop.connect_accepted_socket(
-                lambda: layer or stream, socket.socket(fileno=accepted.detach()), ssl=context
+                lambda: websocket_layer or stream,
+                socket.socket(fileno=client_socket.detach()),
+                ssl=context,
             )
-        with ExitStack() as undo:
-            undo.callback(transport.abort)
+        with ExitStack() as cleanup_stack:
+            cleanup_stack.callback(transport.abort)
             principal = _certificate_principal(transport)
             if self._uses_small_buffers and not transport.is_closing():
                 transport.set_write_buffer_limits(MQTT_UNSENT_BYTES_MAX)
             # Other connections may have arrived meanwhile.
-            if (layer and not await layer.opened) or not self._may_accept_from_host(host):
+            if (
+                websocket_layer and not await websocket_layer.opened
+            ) or not self._may_accept_from_host(host):
                 return
-            undo.pop_all()
+            cleanup_stack.pop_all()
         (service,) = self._services
         ((method, handler),) = service.streams.items()
         stream.call = IncomingCall(
@@ -216,12 +222,16 @@ class TcpListener(Acceptor):
         pool = self._pool
         if len(pool.oversized_logins) >= LARGE_BEFORE_LOGIN_MAX:
             pool.oversized_logins = {
-                each: at for each, at in pool.oversized_logins.items() if not each.user
+                login_stream: login_host
+                for login_stream, login_host in pool.oversized_logins.items()
+                if not login_stream.user
             }
         if len(pool.oversized_logins) >= LARGE_BEFORE_LOGIN_MAX:
-            oldest = oldest_client_of_busiest_address(pool.oversized_logins)
-            self.log_refusal(pool.oversized_logins.pop(oldest), "too many bytes before a login")
-            oldest.abort()
+            oldest_stream = oldest_client_of_busiest_address(pool.oversized_logins)
+            self.log_refusal(
+                pool.oversized_logins.pop(oldest_stream), "too many bytes before a login"
+            )
+            oldest_stream.abort()
         pool.oversized_logins[stream] = host
 
     def _tls_required_advice(self) -> str:

@@ -48,12 +48,14 @@ class ConnectionLimitPool:
 
     def __init__(self, config: NodeConfig, connections_max: int) -> None:
         """Divide the node's limit `connections_max` between its gRPC listeners and this shared pool."""
-        apis = [each.api for each in config.client_listeners]
-        shares = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
-        self.grpc_connections_max = max(1, connections_max // shares)
+        apis = [listener.api for listener in config.client_listeners]
+        share_count = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
+        self.grpc_connections_max = max(1, connections_max // share_count)
         """The most connections of each gRPC listener."""
         self.size = connections_max - self.grpc_connections_max * apis.count(GRPC)
-        self.open_by_listener = {each.name: 0 for each in config.listeners if each.api != GRPC}
+        self.open_by_listener = {
+            listener.name: 0 for listener in config.listeners if listener.api != GRPC
+        }
         """The number of connections of each listener."""
         self._reserved_per_listener = self.size // (
             RESERVE_DIVISOR * max(1, len(self.open_by_listener))
@@ -81,12 +83,12 @@ class ConnectionLimitPool:
         return ListenerUsage(self.open_by_listener[name], max(1, self._connection_limit_of(name)))
 
     def _connection_limit_of(self, listener: str) -> int:
-        others = (
+        other_listener_counts = (
             max(count, self._reserved_per_listener)
             for name, count in self.open_by_listener.items()
             if name != listener
         )
-        return self.size - sum(others)
+        return self.size - sum(other_listener_counts)
 
     @property
     def pending_handshakes_max(self) -> int:

@@ -80,16 +80,16 @@ class SocketStream(asyncio.Protocol):
 
         After either of these has happened, wait at most LINGER_S for the other.
         """
-        serving = asyncio.timeout(LINGER_S if self.is_closed else None)
+        handler_timeout = asyncio.timeout(LINGER_S if self.is_closed else None)
         try:
-            async with serving as self._handler_timeout:
+            async with handler_timeout as self._handler_timeout:
                 await handler(self)
                 self._transport.close()
                 self._start_linger_timer()
                 while not self.is_closed:
                     await self._data_arrived.wait()
         except TimeoutError:
-            if not serving.expired():
+            if not handler_timeout.expired():
                 raise
         finally:
             self._handler_timeout = self.on_writable = None
@@ -131,9 +131,9 @@ class SocketStream(asyncio.Protocol):
 
     async def receive(self) -> bytes | None:
         await self.fill(1)
-        piece = bytes(self.buffer)
+        chunk = bytes(self.buffer)
         self.buffer.clear()
-        return piece or None
+        return chunk or None
 
     async def fill(self, size: int) -> bool:
         self._wanted_bytes = size

@@ -170,9 +170,9 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         if not self.is_closing():
             self._socket.write(self._frame_codec.send(event))
 
-    def _close_for_invalid_frame(self, code: int, why: str) -> None:
-        self._log_refusal(f"it sent an invalid WebSocket frame: {why}")
-        self._send_close_frame(CloseConnection(code, why))
+    def _close_for_invalid_frame(self, code: int, reason: str) -> None:
+        self._log_refusal(f"it sent an invalid WebSocket frame: {reason}")
+        self._send_close_frame(CloseConnection(code, reason))
         self._end_inner_protocol()
 
     def _send_close_frame(self, event: CloseConnection) -> None:

@@ -55,9 +55,9 @@ class WebSocketUpgrader:
         self._protocol = protocol = PROTOCOLS[listener.protocol]
         assert protocol.websocket is not None
         self.rules = protocol.websocket
-        listed = config.websocket_origins.split(",")
-        self._allows_any_origin = ANY_ORIGIN in listed
-        self._allowed_origins = set(map(parse_origin, listed))
+        listed_origins = config.websocket_origins.split(",")
+        self._allows_any_origin = ANY_ORIGIN in listed_origins
+        self._allowed_origins = set(map(parse_origin, listed_origins))
         self._host = host_of(listener.advertised or listener.bind).lower()
         self._has_tls_or_logins = protocol.has_tls or config.authentication == "required"
         self._how_to_connect_text = (
@@ -65,50 +65,59 @@ class WebSocketUpgrader:
             f" {protocol.url('HOST:PORT')} with the subprotocol {self.rules.subprotocols[0]}."
         )
 
-    def handle_request(self, received: bytearray) -> bytes | None:
-        """Consume the HTTP upgrade request in `received`, and return the response that accepts it.
+    def handle_request(self, receive_buffer: bytearray) -> bytes | None:
+        """Consume the HTTP upgrade request in `receive_buffer`, and return the response that accepts it.
 
         Return None if the request is still incomplete. Raises UpgradeRefused.
         """
-        if not received[:1].isupper():
+        if not receive_buffer[:1].isupper():
             raise UpgradeRefused(
                 HTTPStatus.BAD_REQUEST, f"The request is not HTTP. {self._how_to_connect_text}"
             )
-        if (end := received.find(_HEADERS_END, 0, REQUEST_BYTES_MAX)) < 0:
-            if len(received) < REQUEST_BYTES_MAX:
+        if (headers_end := receive_buffer.find(_HEADERS_END, 0, REQUEST_BYTES_MAX)) < 0:
+            if len(receive_buffer) < REQUEST_BYTES_MAX:
                 return None
-            why = f"The request has more than {REQUEST_BYTES_MAX} bytes."
-            raise UpgradeRefused(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, why)
+            reason = f"The request has more than {REQUEST_BYTES_MAX} bytes."
+            raise UpgradeRefused(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, reason)
         handshake = WSConnection(ConnectionType.SERVER)
         try:
-            handshake.receive_data(bytes(received[: end + len(_HEADERS_END)]))
+            handshake.receive_data(bytes(receive_buffer[: headers_end + len(_HEADERS_END)]))
         except (RemoteProtocolError, UnicodeError) as error:
-            why = str(error) if isinstance(error, RemoteProtocolError) else "A header is not valid"
+            reason = (
+                str(error) if isinstance(error, RemoteProtocolError) else "A header is not valid"
+            )
             raise UpgradeRefused(
-                HTTPStatus.UPGRADE_REQUIRED, f"{why}. {self._how_to_connect_text}"
+                HTTPStatus.UPGRADE_REQUIRED, f"{reason}. {self._how_to_connect_text}"
             ) from None
-        del received[: end + len(_HEADERS_END)]
+        del receive_buffer[: headers_end + len(_HEADERS_END)]
         request = next(handshake.events())
         assert isinstance(request, Request)
         self._check_origin(request)
         return handshake.send(AcceptConnection(self._choose_subprotocol(request.subprotocols)))
 
-    def _choose_subprotocol(self, offered: list[str]) -> str | None:
-        chosen = next((each for each in self.rules.subprotocols if each in offered), None)
-        if offered and chosen is None:
-            why = (
-                f"The subprotocol {offered[0][:40]!r} is not supported. {self._how_to_connect_text}"
-            )
-            raise UpgradeRefused(HTTPStatus.BAD_REQUEST, why)
-        return chosen
+    def _choose_subprotocol(self, offered_subprotocols: list[str]) -> str | None:
+        chosen_subprotocol = next(
+            (
+                subprotocol
+                for subprotocol in self.rules.subprotocols
+                if subprotocol in offered_subprotocols
+            ),
+            None,
+        )
+        if offered_subprotocols and chosen_subprotocol is None:
+            reason = f"The subprotocol {offered_subprotocols[0][:40]!r} is not supported. {self._how_to_connect_text}"
+            raise UpgradeRefused(HTTPStatus.BAD_REQUEST, reason)
+        return chosen_subprotocol
 
     def _check_origin(self, request: Request) -> None:
         for name, value in request.extra_headers:
             if name == b"origin" and not self._is_origin_allowed(
-                text := value.decode("latin-1"), request.host
+                origin := value.decode("latin-1"), request.host
             ):
-                why = f"The origin {text[:100]!r} is not listed in the setting websocket.origins."
-                raise UpgradeRefused(HTTPStatus.FORBIDDEN, why)
+                reason = (
+                    f"The origin {origin[:100]!r} is not listed in the setting websocket.origins."
+                )
+                raise UpgradeRefused(HTTPStatus.FORBIDDEN, reason)
 
     def _is_origin_allowed(self, text: str, host: str) -> bool:
         origin = parse_origin(text)

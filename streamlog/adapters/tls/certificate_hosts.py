@@ -22,19 +22,23 @@ class ServerTls(Protocol):
         """The server's TLS context, which does not ask clients for a certificate."""
 
 
-def hosts_no_longer_covered(config: NodeConfig, current: ServerTls, new: ServerTls) -> list[str]:
-    """Return the advertised host names that the `current` certificate covers, but the `new` one does not.
+def hosts_no_longer_covered(
+    config: NodeConfig, current_tls: ServerTls, new_tls: ServerTls
+) -> list[str]:
+    """Return the advertised host names that the `current_tls` certificate covers, but the `new_tls` one does not.
 
     Only listeners with TLS count. This blocks.
     """
     listeners = (
-        each for each in config.client_listeners if each.protocol not in CLEAR_TEXT_PROTOCOLS
+        listener
+        for listener in config.client_listeners
+        if listener.protocol not in CLEAR_TEXT_PROTOCOLS
     )
-    hosts = sorted({host_of(each.advertised) for each in listeners})
+    hosts = sorted({host_of(listener.advertised) for listener in listeners})
     return [
         host
         for host in hosts
-        if _is_valid_for_host(current, host) and not _is_valid_for_host(new, host)
+        if _is_valid_for_host(current_tls, host) and not _is_valid_for_host(new_tls, host)
     ]
 
 
@@ -43,18 +47,18 @@ def _is_valid_for_host(tls: ServerTls, host: str) -> bool:
 
     The check is a handshake in memory, so that wildcards and IP addresses match as they do for clients.
     """
-    client = ssl.create_default_context(cadata=tls.chain.decode())
-    client.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
-    up = ssl.MemoryBIO()
-    down = ssl.MemoryBIO()
+    client_context = ssl.create_default_context(cadata=tls.chain.decode())
+    client_context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
+    client_to_server = ssl.MemoryBIO()
+    server_to_client = ssl.MemoryBIO()
     try:
-        ends = [
-            client.wrap_bio(down, up, server_hostname=host),
-            tls.context.wrap_bio(up, down, server_side=True),
+        endpoints = [
+            client_context.wrap_bio(server_to_client, client_to_server, server_hostname=host),
+            tls.context.wrap_bio(client_to_server, server_to_client, server_side=True),
         ]
-        for end in ends * 3:
+        for endpoint in endpoints * 3:
             with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
+                endpoint.do_handshake()
     except (ssl.SSLError, ValueError):
         return False
     return True

@@ -123,13 +123,15 @@ class NodeCertificates:
 
     def describe(self) -> NodeSecurity:
         """Return the node's security settings and certificate expiry, for operators."""
-        in_use = [each for each in (self.peer, self.listener) if each is not None]
+        certificates_in_use = [
+            certificate for certificate in (self.peer, self.listener) if certificate is not None
+        ]
         return NodeSecurity(
             self._config.peer_tls,
             self._config.authentication,
-            {each.name: each.protocol for each in self._config.client_listeners},
-            min((each.expires_at_ms for each in in_use), default=0),
-            any(each.is_renewal_due for each in in_use),
+            {listener.name: listener.protocol for listener in self._config.client_listeners},
+            min((certificate.expires_at_ms for certificate in certificates_in_use), default=0),
+            any(certificate.is_renewal_due for certificate in certificates_in_use),
             "; ".join(self._reload_errors.values()),
         )
 
@@ -164,42 +166,44 @@ class NodeCertificates:
 
         Raises StreamlogError if it no longer covers an advertised host that the current one covers.
         """
-        current = self.listener_tls()
-        found = load_listener_tls(config)
-        if found != current and (lost := hosts_no_longer_covered(config, current, found)):
-            why = (
-                f"is not valid for the advertised host {' or '.join(lost)}, so clients would refuse"
+        current_tls = self.listener_tls()
+        reloaded_tls = load_listener_tls(config)
+        if reloaded_tls != current_tls and (
+            uncovered_hosts := hosts_no_longer_covered(config, current_tls, reloaded_tls)
+        ):
+            reason = (
+                f"is not valid for the advertised host {' or '.join(uncovered_hosts)}, so clients would refuse"
                 " it. Issue a certificate that includes the host, or restart the node to use this one"
             )
-            raise unusable_file_error("tls.cert.file", config.tls_cert_file, why)
-        return found
+            raise unusable_file_error("tls.cert.file", config.tls_cert_file, reason)
+        return reloaded_tls
 
     async def _reload_certificate_files(
-        self, key: str, current: Tls, load: Callable[[NodeConfig], Tls]
+        self, key: str, current_tls: Tls, load: Callable[[NodeConfig], Tls]
     ) -> Tls:
         """Reload a certificate with its key and CAs, and log what has changed.
 
-        If the files are unusable, return `current`.
+        If the files are unusable, return `current_tls`.
         """
         try:
-            found = await asyncio.to_thread(load, self._config)
+            reloaded_tls = await asyncio.to_thread(load, self._config)
             self._reload_errors.pop(key, None)
         except StreamlogError as error:
-            found = current
+            reloaded_tls = current_tls
             self._reload_errors[key] = error.message
             if self._should_log("refused", key, error.message):
                 _LOG.error("certificate_reload_failed", extra={"reason": error.message})
-        expires = _iso_time(found.expires_at_ms)
-        if found != current:
-            current = found
-            _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expires})
-        if current.is_renewal_due and self._should_log("expiring", key, expires):
-            _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expires})
-        return current
+        expiry_time = _iso_time(reloaded_tls.expires_at_ms)
+        if reloaded_tls != current_tls:
+            current_tls = reloaded_tls
+            _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expiry_time})
+        if current_tls.is_renewal_due and self._should_log("expiring", key, expiry_time):
+            _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expiry_time})
+        return current_tls
 
     def _should_log(self, event: str, key: str, text: str) -> bool:
-        before, logged_s = self._last_logged.get((event, key), ("", 0.0))
-        if text == before and time.monotonic() - logged_s < LOG_REMINDER_INTERVAL_S:
+        previous_text, logged_at_s = self._last_logged.get((event, key), ("", 0.0))
+        if text == previous_text and time.monotonic() - logged_at_s < LOG_REMINDER_INTERVAL_S:
             return False
         self._last_logged[event, key] = text, time.monotonic()
         return True
@@ -207,8 +211,8 @@ class NodeCertificates:
 
 def node_id_in_uris(uris: Iterable[str]) -> int | None:
     """Return the node id in a certificate's URIs, or None unless they name exactly one node."""
-    named = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
-    return named.pop() if len(named) == 1 else None
+    node_ids = {int(match[1]) for uri in uris if (match := _NODE_URI.fullmatch(uri))}
+    return node_ids.pop() if len(node_ids) == 1 else None
 
 
 def load_listener_tls(config: NodeConfig) -> ListenerTls:
@@ -220,16 +224,18 @@ def load_listener_tls(config: NodeConfig) -> ListenerTls:
     )
     if problem := find_chain_problem(files.chain, files.ca_certificates):
         raise files.unusable_error(problem)
-    server = files.build_tested_server_context()
+    server_context = files.build_tested_server_context()
     client_cas = _read_certificates("tls.client.ca.file", config.tls_client_ca_file)
-    if any(each.protocol == GRPC_MTLS for each in config.client_listeners):
+    if any(listener.protocol == GRPC_MTLS for listener in config.client_listeners):
         for problem in filter(None, map(find_ca_key_problem, client_cas)):
             raise unusable_file_error("tls.client.ca.file", config.tls_client_ca_file, problem)
-    mutual = files.build_context(ssl.PROTOCOL_TLS_SERVER, client_cas)
-    mutual.verify_mode = ssl.CERT_REQUIRED
-    mutual.num_tickets = 0
-    mutual.options |= ssl.OP_NO_TICKET
-    return ListenerTls(*files.key_pair_fields(), _to_pem(client_cas), server, mutual)
+    mutual_context = files.build_context(ssl.PROTOCOL_TLS_SERVER, client_cas)
+    mutual_context.verify_mode = ssl.CERT_REQUIRED
+    mutual_context.num_tickets = 0
+    mutual_context.options |= ssl.OP_NO_TICKET
+    return ListenerTls(
+        *files.key_pair_fields(), _to_pem(client_cas), server_context, mutual_context
+    )
 
 
 def load_https_certificate(
@@ -302,8 +308,8 @@ def load_peer_tls(config: NodeConfig) -> PeerTls:
 def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
     tls = load_peer_tls(config)
     if tls.node_id != config.node_id:
-        why = f"is the certificate of node {tls.node_id}, and node.id is {config.node_id}"
-        raise unusable_file_error("peer.cert.file", config.peer_cert_file, why)
+        reason = f"is the certificate of node {tls.node_id}, and node.id is {config.node_id}"
+        raise unusable_file_error("peer.cert.file", config.peer_cert_file, reason)
     return tls
 
 
@@ -338,8 +344,8 @@ class _CertificateFiles:
         self._key = read_secret_file(key_setting, key_file)
         self.ca_certificates = _read_certificates(ca_setting, ca_file)
         if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
-            why = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
-            raise unusable_file_error(key_setting, key_file, why)
+            reason = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
+            raise unusable_file_error(key_setting, key_file, reason)
         begins_ms, ends_ms = _validity_period_ms(self.chain[0])
         if time.time() * 1_000 > ends_ms:
             raise self.unusable_error(
@@ -350,31 +356,31 @@ class _CertificateFiles:
                 f"is not valid before {_iso_time(begins_ms)}: is the clock right?"
             )
 
-    def unusable_error(self, why: str) -> StreamlogError:
-        return unusable_file_error(self._cert_setting, self._cert_file, why)
+    def unusable_error(self, reason: str) -> StreamlogError:
+        return unusable_file_error(self._cert_setting, self._cert_file, reason)
 
-    def _ssl_refusal_error(self, what: str, error: OSError) -> StreamlogError:
+    def _ssl_refusal_error(self, problem: str, error: OSError) -> StreamlogError:
         if _KEY_TYPE_ERROR_PATTERN.search(reason := tls_error_text(error)):
             reason += f"; the supported key types are {ENDPOINT_KEY_TYPES_TEXT}"
-        return self.unusable_error(f"{what}: {reason}")
+        return self.unusable_error(f"{problem}: {reason}")
 
     def key_pair_fields(self) -> tuple[bytes, bytes, bytes, int, int]:
         """Return the arguments for a `KeyPair`: the chain, key, CAs, expiry time and renewal time."""
-        spans = [_validity_period_ms(each) for each in self.chain]
-        if roots := [
+        validity_periods = [_validity_period_ms(certificate) for certificate in self.chain]
+        if root_periods := [
             _validity_period_ms(ca)
             for ca in self.ca_certificates
             if ca.subject == self.chain[-1].issuer
         ]:
-            spans.append(max(roots, key=lambda span: span[1]))
-        begins_ms, ends_ms = min(spans, key=lambda span: span[1])
-        ahead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_LIFETIME_DIVISOR)
+            validity_periods.append(max(root_periods, key=lambda period: period[1]))
+        begins_ms, ends_ms = min(validity_periods, key=lambda period: period[1])
+        renewal_lead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_LIFETIME_DIVISOR)
         return (
             _to_pem(self.chain),
             self._key,
             _to_pem(self.ca_certificates),
             ends_ms,
-            ends_ms - ahead_ms,
+            ends_ms - renewal_lead_ms,
         )
 
     def build_context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
@@ -391,10 +397,10 @@ class _CertificateFiles:
             if cas:
                 context.load_verify_locations(cadata=_to_pem(cas).decode())
         except OSError as error:
-            what = f"does not match the key in {self._key_file}"
+            problem = f"does not match the key in {self._key_file}"
             if tls_error_text(error).endswith(("too small", "too weak")):
-                what = "is too weak for TLS"
-            raise self._ssl_refusal_error(what, error) from error
+                problem = "is too weak for TLS"
+            raise self._ssl_refusal_error(problem, error) from error
         return context
 
     def build_tested_server_context(self) -> ssl.SSLContext:
@@ -408,16 +414,19 @@ class _CertificateFiles:
 
     def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
         """Run a handshake in memory, to find a wrong CA, an incomplete chain or a wrong key usage."""
-        up = ssl.MemoryBIO()
-        down = ssl.MemoryBIO()
-        ends = [client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True)]
+        client_to_server = ssl.MemoryBIO()
+        server_to_client = ssl.MemoryBIO()
+        endpoints = [
+            client.wrap_bio(server_to_client, client_to_server),
+            server.wrap_bio(client_to_server, server_to_client, server_side=True),
+        ]
         try:
-            for end in ends * 3:
+            for endpoint in endpoints * 3:
                 with suppress(ssl.SSLWantReadError):
-                    end.do_handshake()
+                    endpoint.do_handshake()
         except ssl.SSLError as error:
-            trusting = f" with the CAs of {self._ca_file}" if self._ca_file else ""
-            raise self._ssl_refusal_error(f"fails a handshake{trusting}", error) from error
+            ca_note = f" with the CAs of {self._ca_file}" if self._ca_file else ""
+            raise self._ssl_refusal_error(f"fails a handshake{ca_note}", error) from error
 
 
 def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
@@ -427,17 +436,21 @@ def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
         return []
     content = read_pem_file(key, path)
     try:
-        found = x509.load_pem_x509_certificates(content)
-        for each in found:
+        certificates = x509.load_pem_x509_certificates(content)
+        for certificate in certificates:
             _ = (
-                each.subject,
-                each.issuer,
-                _validity_period_ms(each),
+                certificate.subject,
+                certificate.issuer,
+                _validity_period_ms(certificate),
             )  # they are parsed when first used
     except (ValueError, TypeError, KeyError, x509.InvalidVersion) as error:
-        swapped = ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
-        raise unusable_file_error(key, path, f"is not a certificate in PEM{swapped}") from error
-    return found
+        swapped_files_hint = (
+            ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
+        )
+        raise unusable_file_error(
+            key, path, f"is not a certificate in PEM{swapped_files_hint}"
+        ) from error
+    return certificates
 
 
 def _subject_alt_uris(certificate: x509.Certificate) -> list[str]:
@@ -458,7 +471,7 @@ def _subject_alt_uris(certificate: x509.Certificate) -> list[str]:
 def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)
+    return b"".join(certificate.public_bytes(Encoding.PEM) for certificate in certificates)
 
 
 def _validity_period_ms(certificate: x509.Certificate) -> tuple[int, int]:

@@ -23,13 +23,15 @@ def find_chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Cer
     ):
         if not chain[0].extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature:
             return "lacks the key usage digitalSignature, which the TLS library of gRPC requires"
-    issuer_names = {each.issuer for each in chain}
+    issuer_names = {certificate.issuer for certificate in chain}
     for issuer in (*chain[1:], *cas):
         if issuer.subject in issuer_names and (problem := find_ca_key_problem(issuer)):
             return problem
-    for each in chain:
+    for certificate in chain:
         # Nobody verifies the signature of a root.
-        if each.issuer != each.subject and not key_types.has_supported_signature(_to_der(each)):
+        if certificate.issuer != certificate.subject and not key_types.has_supported_signature(
+            _to_der(certificate)
+        ):
             return (
                 "is signed with an algorithm that the TLS library of gRPC cannot verify; the"
                 f" supported signatures are {key_types.SIGNATURES_TEXT}"
@@ -39,10 +41,10 @@ def find_chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Cer
 
 def find_ca_key_problem(ca: x509.Certificate) -> str:
     """Return why gRPC would refuse the key of a CA, or else ""."""
-    if (found := key_types.key_type(_to_der(ca))) in key_types.ISSUER_KEY_TYPES:
+    if (key_type := key_types.key_type(_to_der(ca))) in key_types.ISSUER_KEY_TYPES:
         return ""
     return (
-        f"depends on the CA {ca.subject.rfc4514_string()!r} with a key of the type {found}, which the"
+        f"depends on the CA {ca.subject.rfc4514_string()!r} with a key of the type {key_type}, which the"
         f" TLS library of gRPC cannot use; the supported key types of a CA are"
         f" {key_types.ISSUER_KEY_TYPES_TEXT}"
     )

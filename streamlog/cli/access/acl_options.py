@@ -147,23 +147,23 @@ class ResourceOptions(OptionGroup):
         A Service Bus queue and its dead-letter queue each become a topic resource. A Service Bus topic
         becomes an exchange resource.
         """
-        paths = [entity_name(each) for each in self.servicebus_queues or ()]
-        exchanges = [entity_name(each) for each in self.servicebus_topics or ()]
+        paths = [entity_name(queue) for queue in self.servicebus_queues or ()]
+        exchanges = [entity_name(topic) for topic in self.servicebus_topics or ()]
         if any(prefix or not name or ANY in name for name in (*paths, *exchanges)):
             raise CommandFailed(
                 "give the whole name of a Service Bus entity; to match many, use --prefix with"
                 " --topic mq.default.PREFIX for queues, and --exchange default/PREFIX for topics",
                 EXIT_USAGE,
             )
-        paths += [dead_letter_queue_name(each) for each in paths if not is_dead_letter_queue(each)]
+        paths += [dead_letter_queue_name(path) for path in paths if not is_dead_letter_queue(path)]
         return [
             *(
-                (ResourceType.TOPIC, stored_name(DEFAULT_VHOST, each))
-                for each in dict.fromkeys(paths)
+                (ResourceType.TOPIC, stored_name(DEFAULT_VHOST, path))
+                for path in dict.fromkeys(paths)
             ),
             *(
-                (ResourceType.EXCHANGE, exchange_resource(DEFAULT_VHOST, each))
-                for each in exchanges
+                (ResourceType.EXCHANGE, exchange_resource(DEFAULT_VHOST, exchange))
+                for exchange in exchanges
             ),
         ]
 
@@ -198,7 +198,9 @@ class AclOptions(ResourceOptions):
         """
         resources = self.to_resources(prefix=self.prefix)
         operations = [
-            _parse_operation(word) for each in self.words or () for word in each.split(",")
+            _parse_operation(word)
+            for option_value in self.words or ()
+            for word in option_value.split(",")
         ]
         if self.producer:
             operations.append(Operation.WRITE)
@@ -208,26 +210,26 @@ class AclOptions(ResourceOptions):
             raise CommandFailed(
                 "name an operation: --operation, --producer or --consumer", EXIT_USAGE
             )
-        who = normalize_principal(principal)
+        normalized_principal = normalize_principal(principal)
         acls = [
-            Acl(who, operation, kind, name, self.prefix and name != ANY, deny)
+            Acl(normalized_principal, operation, kind, name, self.prefix and name != ANY, deny)
             for kind, name in resources
             for operation in operations
             if operation in (Operation.ALL, *OPERATIONS_BY_RESOURCE_TYPE[kind])
         ]
-        kinds = {acl.resource_type for acl in acls}
-        used = {acl.operation for acl in acls}
+        used_resource_types = {acl.resource_type for acl in acls}
+        used_operations = {acl.operation for acl in acls}
         for kind, _ in resources:
             for operation in operations:
-                if kind not in kinds or operation not in used:
-                    allowed = ", ".join(
+                if kind not in used_resource_types or operation not in used_operations:
+                    allowed_names = ", ".join(
                         word
                         for word in _OPERATIONS_BY_NAME
                         if _OPERATIONS_BY_NAME[word] in OPERATIONS_BY_RESOURCE_TYPE[kind]
                     )
                     raise CommandFailed(
                         f"{kind.with_article} has no operation {operation.name.lower()}; "
-                        f"its operations are {allowed}",
+                        f"its operations are {allowed_names}",
                         EXIT_USAGE,
                     )
         return acls

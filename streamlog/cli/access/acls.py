@@ -50,16 +50,18 @@ def _make_add_command(help_text: str, *, deny: bool) -> Callable[..., None]:
         acls = options.to_acls(principal, deny=deny)
 
         async def alter(admin: Admin, validate_only: bool) -> AccessChange:
-            made = await admin.alter_access(put=acls, force=force, validate_only=validate_only)
+            access_change = await admin.alter_access(
+                put=acls, force=force, validate_only=validate_only
+            )
             if options.topics and not options.prefix:
                 await _note_missing_topics(admin, options.topics)
             if options.servicebus_queues:
                 await _note_missing_queues(admin, options.servicebus_queues)
-            return made
+            return access_change
 
         apply_access_change(target, alter, output, dry_run=dry_run)
-        for doubt in dict.fromkeys(each for acl in acls for each in acl_warnings(acl)):
-            print_note(doubt)
+        for acl_warning in dict.fromkeys(warning for acl in acls for warning in acl_warnings(acl)):
+            print_note(acl_warning)
 
     add.__doc__ = help_text
     return add
@@ -73,14 +75,18 @@ async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
     from streamlog.client import ClientError
 
     try:
-        known = [topic.name for topic in await admin.list_topics()]
+        existing_names = [topic.name for topic in await admin.list_topics()]
     except ClientError:
         return  # The ACLs are stored, so the command must not fail.
     for name in dict.fromkeys(names):
-        if name != ANY and name not in known and not is_internal(name):
-            guess = f" (did you mean {near[0]!r}?)" if (near := similar_names(name, known)) else ""
+        if name != ANY and name not in existing_names and not is_internal(name):
+            suggestion = (
+                f" (did you mean {close_matches[0]!r}?)"
+                if (close_matches := similar_names(name, existing_names))
+                else ""
+            )
             print_note(
-                f"you can see no topic {name!r}{guess}; the ACL also applies to a future topic"
+                f"you can see no topic {name!r}{suggestion}; the ACL also applies to a future topic"
             )
 
 
@@ -151,8 +157,8 @@ def _applies_to_resource(acl: Acl, resource: Resource) -> bool:
             return filters_overlap(acl_levels, wanted_levels)
         kind = ResourceType.EXCHANGE
         name = f"{wanted_levels[0]}/{TOPIC_EXCHANGE}"
-    fits = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)
-    return acl.resource_type is kind and (fits or name == ANY)
+    is_name_match = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)
+    return acl.resource_type is kind and (is_name_match or name == ANY)
 
 
 COMMANDS = CommandGroup(

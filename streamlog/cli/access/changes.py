@@ -33,8 +33,8 @@ def make_access_alteration(
     *, put: Sequence[AccessEntry] = (), remove: Sequence[AccessEntry] = (), force: bool = False
 ) -> AccessAlteration:
     """Return a function that calls `Admin.alter_access` to add `put` and to remove `remove`."""
-    return lambda admin, only: admin.alter_access(
-        put=put, remove=remove, force=force, validate_only=only
+    return lambda admin, validate_only: admin.alter_access(
+        put=put, remove=remove, force=force, validate_only=validate_only
     )
 
 
@@ -114,12 +114,14 @@ def _entry_rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
 
 def _format_change_lines(access_change: AccessChange, *, done: bool) -> list[str]:
     """Return one line of text for each added, removed or changed entry. `done` is False in a preview."""
-    added, removed = (
-        dict.fromkeys(map(str, each)) for each in (access_change.added, access_change.removed)
+    added_entries, removed_entries = (
+        dict.fromkeys(map(str, entries)) for entries in (access_change.added, access_change.removed)
     )
-    remove, add, alter = (
+    remove_verb, add_verb, alter_verb = (
         ("removed", "added", "changed") if done else ("would remove", "would add", "would change")
     )
-    lines = [f"{remove}: {text}" for text in removed if text not in added]
-    lines += [f"{alter if text in removed else add}: {text}" for text in added]
+    lines = [f"{remove_verb}: {text}" for text in removed_entries if text not in added_entries]
+    lines += [
+        f"{alter_verb if text in removed_entries else add_verb}: {text}" for text in added_entries
+    ]
     return lines or ["nothing to change: it is so already"]

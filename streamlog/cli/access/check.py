@@ -56,9 +56,11 @@ async def check_access(
     resources = options.to_resources()
     try:
         decisions = [
-            (kind, name, each)
+            (kind, name, decision)
             for kind, name in resources
-            for each in await admin.check_access(kind, name, user=user.removeprefix(USER_PREFIX))
+            for decision in await admin.check_access(
+                kind, name, user=user.removeprefix(USER_PREFIX)
+            )
         ]
     except ClientError as error:
         if error.reason not in ("AUTHENTICATION_FAILED", "AUTHENTICATION_REQUIRED"):
@@ -71,12 +73,15 @@ async def check_access(
         {
             "resource": kind.name.lower(),
             "name": name,
-            "principal": each.principal,
-            "operation": each.operation.name,
-            "allowed": each.allowed,
-            "acl": Cell(each.acl and access_entry_row(each.acl), str(each.acl or "none allows it")),
+            "principal": decision.principal,
+            "operation": decision.operation.name,
+            "allowed": decision.allowed,
+            "acl": Cell(
+                decision.acl and access_entry_row(decision.acl),
+                str(decision.acl or "none allows it"),
+            ),
         }
-        for kind, name, each in decisions
+        for kind, name, decision in decisions
     ]
     print_rows(rows, output, none="no ACL allows anybody anything there")
     mode = (await admin.who_am_i()).authentication

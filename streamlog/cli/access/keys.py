@@ -106,7 +106,7 @@ def delete_keys(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Revoke API keys and end the streams that use them."""
-    if not all(re.fullmatch(KEY_ID_PATTERN, each) for each in ids):
+    if not all(re.fullmatch(KEY_ID_PATTERN, key_id) for key_id in ids):
         # The value may be a whole token, so it is neither printed nor sent.
         raise CommandFailed(
             "a key id has 16 hexadecimal digits; it is the ID in slk_ID_SECRET", EXIT_USAGE

@@ -60,10 +60,10 @@ class GeneratedSecret:
         try:
             yield
         except BaseException as error:
-            refused = isinstance(error, ClientError) and not error.indefinite
-            if not refused and not isinstance(error, ValueError):
-                where = f"in {self.file}" if self.file else self.value
-                typer.echo(f"if the change was made, the {self.name} is {where}")
+            was_refused = isinstance(error, ClientError) and not error.indefinite
+            if not was_refused and not isinstance(error, ValueError):
+                location_or_value = f"in {self.file}" if self.file else self.value
+                typer.echo(f"if the change was made, the {self.name} is {location_or_value}")
             elif self.file:
                 self.file.unlink(missing_ok=True)
             raise

@@ -63,14 +63,19 @@ def set_quota(
     0 means unlimited. Rates that you leave out keep their value in the user's own quota. The quota
     of '*' does not apply to a user that has its own.
     """
-    wanted = (produce, fetch, calls, changes)
-    if all(rate is None for rate in wanted):
+    requested_rates = (produce, fetch, calls, changes)
+    if all(rate is None for rate in requested_rates):
         raise CommandFailed("name a rate: --produce, --fetch, --calls or --changes", EXIT_USAGE)
 
     async def alter(admin: Admin, dry: bool) -> AccessChange:
-        quotas = {each.user: each for each in entries_of_type(Quota, await admin.describe_access())}
-        before = quotas.get(name, Quota(name)).rates.values()
-        rates = (old if new is None else new for old, new in zip(before, wanted, strict=True))
+        quotas_by_user = {
+            quota.user: quota for quota in entries_of_type(Quota, await admin.describe_access())
+        }
+        current_rates = quotas_by_user.get(name, Quota(name)).rates.values()
+        rates = (
+            old_rate if new_rate is None else new_rate
+            for old_rate, new_rate in zip(current_rates, requested_rates, strict=True)
+        )
         return await admin.alter_access(put=[Quota(name, *rates)], validate_only=dry)
 
     apply_access_change(target, alter, output, dry_run=dry_run)

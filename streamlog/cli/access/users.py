@@ -139,20 +139,20 @@ def _obtain_password(
     if options.without:
         return None, None
     if options.prompt:
-        typed = ask_password(f"new password of {name}", flag)
-        if ask_password("the same again", flag) != typed:
+        typed_password = ask_password(f"new password of {name}", flag)
+        if ask_password("the same again", flag) != typed_password:
             raise CommandFailed("the two passwords differ; nothing was changed", EXIT_USAGE)
-        return typed, None
+        return typed_password, None
     if from_file := options.from_file:
         try:
-            text = read_password(flag, from_file, once=True)
-            if warning := password_warning(text):
+            file_password = read_password(flag, from_file, once=True)
+            if warning := password_warning(file_password):
                 typer.echo(f"note: {flag} {from_file} {warning}", err=True)
-            return checked_password(f"{flag} {from_file}", text), None
+            return checked_password(f"{flag} {from_file}", file_password), None
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None
-    generated = secrets.token_hex(PASSWORD_BYTES)
-    return generated, GeneratedSecret("password", generated, options.save_to)
+    generated_password = secrets.token_hex(PASSWORD_BYTES)
+    return generated_password, GeneratedSecret("password", generated_password, options.save_to)
 
 
 async def list_users(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
@@ -188,17 +188,29 @@ async def describe_user(
         )
     roles = [member.role for member in entries_of_type(RoleMember, entries) if member.user == name]
     principals = {USER_PREFIX + name, USER_PREFIX + ANY, *(ROLE_PREFIX + role for role in roles)}
-    own = {**access_entry_row(users.get(name, User(name))), "roles": name_list_cell(roles)}
-    keys = [access_entry_row(key) for key in entries_of_type(ApiKey, entries) if key.user == name]
-    acls = [
+    user_row = {**access_entry_row(users.get(name, User(name))), "roles": name_list_cell(roles)}
+    key_rows = [
+        access_entry_row(key) for key in entries_of_type(ApiKey, entries) if key.user == name
+    ]
+    acl_rows = [
         access_entry_row(acl)
         for acl in entries_of_type(Acl, entries)
         if acl.principal in principals
     ]
-    quotas = {quota.user: access_entry_row(quota) for quota in entries_of_type(Quota, entries)}
-    quota = quotas.get(name, quotas.get(ANY))
-    tables = [format_table(rows) for rows in ([own], keys, acls, [quota] if quota else []) if rows]
-    print_result("\n\n".join(tables), {**own, "keys": keys, "acls": acls, "quota": quota}, output)
+    quota_rows_by_user = {
+        quota.user: access_entry_row(quota) for quota in entries_of_type(Quota, entries)
+    }
+    quota = quota_rows_by_user.get(name, quota_rows_by_user.get(ANY))
+    tables = [
+        format_table(rows)
+        for rows in ([user_row], key_rows, acl_rows, [quota] if quota else [])
+        if rows
+    ]
+    print_result(
+        "\n\n".join(tables),
+        {**user_row, "keys": key_rows, "acls": acl_rows, "quota": quota},
+        output,
+    )
 
 
 def delete_user(
@@ -235,8 +247,10 @@ async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
 
     with suppress(ClientError, TimeoutError):
         async with asyncio.timeout(LIST_QUEUES_TIMEOUT_S):
-            owned = [each.name for each in await admin.list_queues() if each.owner == user]
-        for queue in owned:
+            owned_queues = [
+                queue.name for queue in await admin.list_queues() if queue.owner == user
+            ]
+        for queue in owned_queues:
             typer.echo(
                 f"warning: {user} owns the queue {queue}, which delivers nothing without its owner;"
                 f" to keep it running, run 'streamlog queue alter {queue} --take-ownership'",
@@ -255,12 +269,16 @@ async def _warn_of_lost_messages(admin: Admin, user: str) -> None:
     prefix = user_queue_name(user, "durable", "")
     with suppress(ClientError, TimeoutError):
         async with asyncio.timeout(LIST_QUEUES_TIMEOUT_S):
-            queues = sum(e.name.startswith(prefix) for e in await admin.list_messaging_queues())
-            sessions = sum(e.state != "shared" for e in await admin.list_mqtt_sessions(user=user))
-        for count, what in ((queues, "durable subscription"), (sessions, "MQTT session")):
+            queue_count = sum(
+                queue.name.startswith(prefix) for queue in await admin.list_messaging_queues()
+            )
+            session_count = sum(
+                session.state != "shared" for session in await admin.list_mqtt_sessions(user=user)
+            )
+        for count, noun in ((queue_count, "durable subscription"), (session_count, "MQTT session")):
             if count:
-                lost = f"{format_count(count, what)}, with any waiting messages"
-                typer.echo(f"warning: deleting {user} also deletes {lost}", err=True)
+                loss_text = f"{format_count(count, noun)}, with any waiting messages"
+                typer.echo(f"warning: deleting {user} also deletes {loss_text}", err=True)
 
 
 COMMANDS = CommandGroup(

@@ -219,12 +219,12 @@ def _build_analytics_source(
     return AnalyticsSource(lambda: new_command_client(target), span, values, keep_invalid, reporter)
 
 
-def _require_packages(extra: str, *packages: str) -> None:
+def _require_packages(extra_name: str, *packages: str) -> None:
     """Raise CommandFailed with the install command if a package of an optional extra is missing."""
     from streamlog.client.extras import require_extra
 
     try:
-        require_extra(extra, *packages)
+        require_extra(extra_name, *packages)
     except ModuleNotFoundError as error:
         raise CommandFailed(str(error)) from None
 

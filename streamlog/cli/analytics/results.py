@@ -17,27 +17,27 @@ def print_rows(
     names: Sequence[str], rows: Sequence[Sequence[str | None]], is_first: bool, *, output: str
 ) -> None:
     """Print one batch of a query's result rows. `is_first` adds the column names to a table or CSV."""
-    text = io.StringIO()
+    text_buffer = io.StringIO()
     lines = [names, *rows] if is_first else rows
     if output == "json":
         keys = _unique_json_keys(names)
         for row in rows:
-            pairs = [f"{key}:{cell or 'null'}" for key, cell in zip(keys, row, strict=True)]
+            json_members = [f"{key}:{cell or 'null'}" for key, cell in zip(keys, row, strict=True)]
             # A cell of the type JSON keeps the line breaks between its tokens.
-            text.write(f"{{{','.join(pairs)}}}".replace("\n", " ") + "\n")
+            text_buffer.write(f"{{{','.join(json_members)}}}".replace("\n", " ") + "\n")
     elif output == "csv":
-        csv.writer(text).writerows(map(escape_csv_cell, line) for line in lines)
+        csv.writer(text_buffer).writerows(map(escape_csv_cell, line) for line in lines)
     elif output == "raw-csv":
-        csv.writer(text).writerows(lines)
+        csv.writer(text_buffer).writerows(lines)
     elif names[-1] == "explain_value":  # The value is a drawing of the query plan.
-        text.writelines(f"{row[-1]}\n" for row in rows)
+        text_buffer.writelines(f"{row[-1]}\n" for row in rows)
     else:
         cells = (["-" if cell is None else cell for cell in line] for line in lines)
-        text.write(align_columns(zip(*cells, strict=True)) + "\n")
-    printed = text.getvalue()
+        text_buffer.write(align_columns(zip(*cells, strict=True)) + "\n")
+    output_text = text_buffer.getvalue()
     if sys.stdout.isatty():
-        printed = escape_multiline_text(printed.replace("\r\n", "\n"))
-    sys.stdout.write(printed)
+        output_text = escape_multiline_text(output_text.replace("\r\n", "\n"))
+    sys.stdout.write(output_text)
     sys.stdout.flush()
 
 

@@ -30,13 +30,13 @@ def parse_values_option(text: str) -> Values:
 
     The result is "bytes", "json" or "schema", an Arrow schema for JSON values, or a protobuf class.
     """
-    form, _, rest = text.partition(":")
+    form, _, form_arguments = text.partition(":")
     if text in ("bytes", "json", "schema"):
         return text
     if form == "json":
-        return pa.schema(map(_parse_arrow_field, rest.split(",")))
-    if form == "protobuf" and ":" in rest:
-        return _load_protobuf_message(*rest.rsplit(":", 1))
+        return pa.schema(map(_parse_arrow_field, form_arguments.split(",")))
+    if form == "protobuf" and ":" in form_arguments:
+        return _load_protobuf_message(*form_arguments.rsplit(":", 1))
     raise _usage_error(
         f"{text!r} is unknown; use bytes, json, schema, json:NAME=TYPE,... or protobuf:FILE:MESSAGE"
     )
@@ -64,7 +64,11 @@ def _load_protobuf_message(path: str, name: str) -> type[Message]:
     try:
         return GetMessageClass(pool.FindMessageTypeByName(name))
     except KeyError:
-        names = [f"{f.package}.{m.name}".lstrip(".") for f in files[::-1] for m in f.message_type]
+        names = [
+            f"{proto_file.package}.{message_type.name}".lstrip(".")
+            for proto_file in files[::-1]
+            for message_type in proto_file.message_type
+        ]
         raise _usage_error(
             f"{path} has no message {name!r}; it has {join_first_few(names)}"
         ) from None

@@ -56,40 +56,44 @@ def describe_backup(
 ) -> None:
     """Show the topics in a backup."""
     with open_backup_repository(location) as repository:
-        manifest, mqtt = asyncio.run(_read_manifest_and_mqtt_counts(repository, number))
+        manifest, mqtt_summary = asyncio.run(_read_manifest_and_mqtt_counts(repository, number))
     rows = []
-    for saved in [each for each in manifest.topics if not is_internal(each.topic.name)]:
-        chunks = [chunk for each in saved.partitions for chunk in each.chunks]
+    for saved_topic in [topic for topic in manifest.topics if not is_internal(topic.topic.name)]:
+        chunks = [chunk for partition in saved_topic.partitions for chunk in partition.chunks]
         rows.append(
             {
-                "topic": saved.topic.name,
-                "partitions": len(saved.partitions),
-                "replicas": saved.topic.replication_factor,
-                "records": sum(each.records for each in chunks),
-                "size_bytes": sum(each.part.length for each in chunks),
+                "topic": saved_topic.topic.name,
+                "partitions": len(saved_topic.partitions),
+                "replicas": saved_topic.topic.replication_factor,
+                "records": sum(chunk.records for chunk in chunks),
+                "size_bytes": sum(chunk.part.length for chunk in chunks),
             }
         )
     print_rows(rows, output, none=f"backup {manifest.number} has no topics")
-    if mqtt:
-        echo(f"It also has {mqtt}.", err=True)
+    if mqtt_summary:
+        echo(f"It also has {mqtt_summary}.", err=True)
 
 
 async def _read_manifest_and_mqtt_counts(
-    repository: BackupRepository, number: int | None
+    repository: BackupRepository, backup_number: int | None
 ) -> tuple[Manifest, str]:
     """Return a backup's manifest, and a phrase that counts its MQTT sessions and retained messages."""
-    manifest = await repository.choose_manifest(number)
+    manifest = await repository.choose_manifest(backup_number)
     sessions = set[tuple[str, ...]]()
-    retained = 0
-    for source, saved in manifest.states.items():
+    retained_count = 0
+    for source, saved_state in manifest.states.items():
         if source.partition("/")[0] in (MESSAGING_TOPIC, SESSIONS_TOPIC):
-            pieces = (await repository.state(saved.pages, f"the state of {source}")).hub
-            found = [each.session for each in pieces if each.HasField("session")]
-            sessions |= {(each.vhost, each.user, each.client_id) for each in found}
-            retained += sum(each.HasField("retained") for each in pieces)
-    counts = {"MQTT session": len(sessions), "retained message": retained}
+            hub_pieces = (await repository.state(saved_state.pages, f"the state of {source}")).hub
+            saved_sessions = [
+                hub_piece.session for hub_piece in hub_pieces if hub_piece.HasField("session")
+            ]
+            sessions |= {
+                (session.vhost, session.user, session.client_id) for session in saved_sessions
+            }
+            retained_count += sum(hub_piece.HasField("retained") for hub_piece in hub_pieces)
+    counts = {"MQTT session": len(sessions), "retained message": retained_count}
     return manifest, " and ".join(
-        format_count(n, noun, grouped=True) for noun, n in counts.items() if n
+        format_count(count, noun, grouped=True) for noun, count in counts.items() if count
     )
 
 

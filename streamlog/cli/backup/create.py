@@ -104,22 +104,22 @@ def create_backup(
 
     if interval_ms is not None and not follows:
         raise CommandFailed("--interval needs --follow", EXIT_USAGE)
-    holder = f"process {os.getpid()} on {socket.gethostname()}"
+    lock_holder = f"process {os.getpid()} on {socket.gethostname()}"
     report = partial(_print_backup_result, output)
 
     async def work() -> None:
-        tally = BackupProgress()
+        progress = BackupProgress()
         catalog = BackupCatalog(repository)
         async with (
             connect_for_backup(target) as calls,
-            lock_location(repository.store, secrets.token_hex(8), holder, print_note),
+            lock_location(repository.store, secrets.token_hex(8), lock_holder, print_note),
         ):
-            saver = BackupSaver(calls, repository, excluded or (), tally, cache(print_note))
-            async with showing_progress(tally, lambda: calls.retry_cause):
-                saved = await saver.save(full=full)
-            report(saved)
-            if removed := await catalog.prune(keep_ms):
-                print_note(f"removed {format_count(len(removed), 'older backup')}")
+            saver = BackupSaver(calls, repository, excluded or (), progress, cache(print_note))
+            async with showing_progress(progress, lambda: calls.retry_cause):
+                saved_backup = await saver.save(full=full)
+            report(saved_backup)
+            if removed_numbers := await catalog.prune(keep_ms):
+                print_note(f"removed {format_count(len(removed_numbers), 'older backup')}")
             if follows:
                 await back_up_continuously(
                     saver, catalog, (interval_ms or DEFAULT_INTERVAL_MS) / 1_000, keep_ms, report

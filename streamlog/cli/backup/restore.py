@@ -139,44 +139,47 @@ def restore_backup(
     from streamlog.tools.backup.restoring import Restorer
 
     kinds = _states_to_restore(bool(topics), new_name, set(added or ()), set(omitted or ()))
-    chosen = parse_setting_pairs(settings or [], TOPIC_SETTINGS)
-    for key in chosen.keys() & RESTORE_SETTINGS:
+    setting_overrides = parse_setting_pairs(settings or [], TOPIC_SETTINGS)
+    for key in setting_overrides.keys() & RESTORE_SETTINGS:
         raise CommandFailed(f"--set cannot change {key}, which the restore itself sets", EXIT_USAGE)
-    choice = RestoreOptions(
+    restore_options = RestoreOptions(
         topics or (),
         excluded or (),
         new_name or "",
         sorted(kinds - {RestorableState.ERASURES}),
         replication_factor,
         keep_retention,
-        chosen,
+        setting_overrides,
         ignores_schemas=RestorableState.SCHEMAS in (omitted or ()),
     )
 
     async def work() -> None:
-        tally = BackupProgress()
+        progress = BackupProgress()
         store = repository.store
         async with connect_for_backup(target) as calls:
-            restorer = Restorer(calls, repository, tally)
+            restorer = Restorer(calls, repository, progress)
             try:
                 manifest = await repository.choose_manifest(number)
                 async with (
                     protect_from_pruning(store, manifest.number, secrets.token_hex(8)),
-                    showing_progress(tally, lambda: calls.retry_cause),
+                    showing_progress(progress, lambda: calls.retry_cause),
                 ):
                     plan = await restorer.prepare(
-                        manifest, choice, verify=verify, erase=RestorableState.ERASURES in kinds
+                        manifest,
+                        restore_options,
+                        verify=verify,
+                        erase=RestorableState.ERASURES in kinds,
                     )
             except BackupDamaged as error:
                 advice = "choose another backup with --backup, or leave that out with --exclude or --without"
                 raise CommandFailed(f"nothing was restored, because {error}; {advice}") from None
-            for each in ["continuing an interrupted restore"] * plan.is_resumed + plan.notes:
-                print_note(each)
+            for note in ["continuing an interrupted restore"] * plan.is_resumed + plan.notes:
+                print_note(note)
             if not dry_run:
                 try:
                     async with (
                         protect_from_pruning(store, manifest.number, "restore", until_success=True),
-                        showing_progress(tally, lambda: calls.retry_cause),
+                        showing_progress(progress, lambda: calls.retry_cause),
                     ):
                         await restorer.run(plan)
                 except BackupDamaged as error:
@@ -198,29 +201,31 @@ def restore_backup(
 def _states_to_restore(
     has_topics: bool,
     new_name: str | None,
-    added: set[RestorableState],
-    omitted: set[RestorableState],
+    added_states: set[RestorableState],
+    omitted_states: set[RestorableState],
 ) -> set[RestorableState]:
     """Return the kinds of state that `--topic`, `--as`, `--with` and `--without` select together."""
-    if both := added & omitted:
-        raise CommandFailed(f"{min(both)} is given to both --with and --without", EXIT_USAGE)
+    if conflicting_states := added_states & omitted_states:
+        raise CommandFailed(
+            f"{min(conflicting_states)} is given to both --with and --without", EXIT_USAGE
+        )
     if new_name is None:
-        usual = (
+        default_states = (
             {*_TOPIC_BOUND_STATES, RestorableState.ERASURES} if has_topics else set(RestorableState)
         )
-        return (usual | added) - omitted
+        return (default_states | added_states) - omitted_states
     if not (new_name and has_topics):
         raise CommandFailed("--as needs a name, and the --topic that gets it", EXIT_USAGE)
-    if bound := added & _TOPIC_BOUND_STATES:
+    if topic_bound_states := added_states & _TOPIC_BOUND_STATES:
         raise CommandFailed(
-            f"--with {min(bound)} cannot be used with --as, because that state belongs to the old name",
+            f"--with {min(topic_bound_states)} cannot be used with --as, because that state belongs to the old name",
             EXIT_USAGE,
         )
-    return ({RestorableState.ERASURES} | added) - omitted
+    return ({RestorableState.ERASURES} | added_states) - omitted_states
 
 
 def _print_restore_summary(
-    plan: RestorePlan, erased: int, output: OutputFormat, *, dry_run: bool
+    plan: RestorePlan, erased_count: int, output: OutputFormat, *, dry_run: bool
 ) -> None:
     from streamlog.messaging.catalog.state import decode_entry
     from streamlog.messaging.v1.catalog_pb2 import Entry
@@ -228,47 +233,54 @@ def _print_restore_summary(
 
     manifest = plan.manifest
     state = plan.state
-    entries = [Entry.FromString(each).WhichOneof("kind") for each in state.messaging]
+    entry_kinds = [
+        Entry.FromString(encoded_entry).WhichOneof("kind") for encoded_entry in state.messaging
+    ]
     # Users know the queue that feeds an exchange from a topic as a binding.
-    stored = [each for each in map(decode_entry, state.messaging) if isinstance(each, CatalogQueue)]
-    sources = sum(bool(each.source_topic) for each in stored)
-    queues = {each.head.name for each in state.queues} | {each.stored_name for each in stored}
-    partitions = (each for topic in plan.topics for each in topic.saved.partitions)
+    catalog_queues = [
+        entry for entry in map(decode_entry, state.messaging) if isinstance(entry, CatalogQueue)
+    ]
+    source_queue_count = sum(bool(queue.source_topic) for queue in catalog_queues)
+    queue_names = {queue.head.name for queue in state.queues} | {
+        queue.stored_name for queue in catalog_queues
+    }
+    partitions = (partition for topic in plan.topics for partition in topic.saved.partitions)
     counts = {
         "topic": len(plan.topics),
-        "record": sum(chunk.records for each in partitions for chunk in each.chunks) - erased,
-        "consumer group": len({each.name for each in state.groups}),
-        "queue": len(queues) - sources,
-        "virtual host": entries.count("vhost"),
-        "exchange": entries.count("exchange"),
-        "binding": entries.count("binding") + sources,
-        "MQTT session": sum(each.HasField("session") for each in state.hub),
-        "retained message": sum(each.HasField("retained") for each in state.hub),
+        "record": sum(chunk.records for partition in partitions for chunk in partition.chunks)
+        - erased_count,
+        "consumer group": len({group.name for group in state.groups}),
+        "queue": len(queue_names) - source_queue_count,
+        "virtual host": entry_kinds.count("vhost"),
+        "exchange": entry_kinds.count("exchange"),
+        "binding": entry_kinds.count("binding") + source_queue_count,
+        "MQTT session": sum(hub_piece.HasField("session") for hub_piece in state.hub),
+        "retained message": sum(hub_piece.HasField("retained") for hub_piece in state.hub),
         "scheduled message": len(state.scheduled),
-        "schema": sum(len(each.schemas) for each in state.schemas),
-        "user": sum(each.HasField("user") for each in state.access),
-        "API key": sum(each.HasField("api_key") for each in state.access),
-        "ACL": sum(each.HasField("acl") for each in state.access),
-        "quota": sum(each.HasField("quota") for each in state.access),
+        "schema": sum(len(registry_snapshot.schemas) for registry_snapshot in state.schemas),
+        "user": sum(entry.HasField("user") for entry in state.access),
+        "API key": sum(entry.HasField("api_key") for entry in state.access),
+        "ACL": sum(entry.HasField("acl") for entry in state.access),
+        "quota": sum(entry.HasField("quota") for entry in state.access),
     }
-    listed = ", ".join(
+    counts_text = ", ".join(
         format_count(count, noun, grouped=True) for noun, count in counts.items() if count
     )
-    if not listed and any(each.copies for each in state.hub):
-        listed = "any waiting MQTT messages that an interrupted restore had left out"
+    if not counts_text and any(hub_piece.copies for hub_piece in state.hub):
+        counts_text = "any waiting MQTT messages that an interrupted restore had left out"
     text = (
         f"{'would restore' if dry_run else 'restored'} backup {manifest.number} of"
-        f" {format_utc_time(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"
+        f" {format_utc_time(manifest.taken_at_ms)}: {counts_text or 'nothing that the cluster lacks'}"
     )
     if dry_run:
         text += "; if keys were erased, the restore skips their records, so it stores fewer"
-    elif erased:
-        text += f"; left out {format_count(erased, 'record', grouped=True)} of erased keys"
+    elif erased_count:
+        text += f"; left out {format_count(erased_count, 'record', grouped=True)} of erased keys"
     content = {
         "backup": manifest.number,
         "taken_at_ms": manifest.taken_at_ms,
         "dry_run": dry_run,
         **{f"{noun.lower().replace(' ', '_')}s": count for noun, count in counts.items()},
-        "erased_records": erased,
+        "erased_records": erased_count,
     }
     print_result(text, content, output)

@@ -100,26 +100,24 @@ async def showing_progress(
     """
 
     async def refresh_forever(status: StatusLine) -> None:
-        reported_s = time.monotonic()
+        reported_at_s = time.monotonic()
         while True:
             await asyncio.sleep(REFRESH_INTERVAL_S)
             line = tally.phase
             if tally.total:
-                records = f"{tally.records:,} records, " if tally.records else ""
-                line += (
-                    f": {tally.done / tally.total:.0%}, {records}{format_size(tally.size_bytes)}"
-                )
-            if (why := trouble()) is not None:
-                line += f"; waiting, because of {why}"
+                records_text = f"{tally.records:,} records, " if tally.records else ""
+                line += f": {tally.done / tally.total:.0%}, {records_text}{format_size(tally.size_bytes)}"
+            if (stall_cause := trouble()) is not None:
+                line += f"; waiting, because of {stall_cause}"
             status.show(line)
-            if not sys.stderr.isatty() and time.monotonic() - reported_s >= REPORT_INTERVAL_S:
+            if not sys.stderr.isatty() and time.monotonic() - reported_at_s >= REPORT_INTERVAL_S:
                 print_note(line)
-                reported_s = time.monotonic()
+                reported_at_s = time.monotonic()
 
     with StatusLine() as status:
-        ticking = asyncio.create_task(refresh_forever(status))
+        refresh_task = asyncio.create_task(refresh_forever(status))
         try:
             yield
         finally:
-            ticking.cancel()
-            await asyncio.wait([ticking])
+            refresh_task.cancel()
+            await asyncio.wait([refresh_task])

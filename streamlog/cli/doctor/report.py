@@ -59,14 +59,14 @@ def run_doctor(
         for option, variable in (("bootstrap", BOOTSTRAP_VARIABLE), ("profile", PROFILE_VARIABLE))
         if context.params[option]
     )
-    findings = [_with_cluster_variables(each, variables) for each in findings]
+    findings = [_with_cluster_variables(finding, variables) for finding in findings]
     if output is OutputFormat.JSON:
-        print_json([asdict(each) for each in findings])
+        print_json([asdict(finding) for finding in findings])
     else:
         columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else WIDTH_MAX
-        where = f"{target.bootstrap} (from {target.source})"
-        typer.echo(format_findings(findings, where, min(columns, WIDTH_MAX), colored=True))
-    if any(each.severity.is_at_least(fail_on) for each in findings):
+        cluster_label = f"{target.bootstrap} (from {target.source})"
+        typer.echo(format_findings(findings, cluster_label, min(columns, WIDTH_MAX), colored=True))
+    if any(finding.severity.is_at_least(fail_on) for finding in findings):
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -93,16 +93,16 @@ def format_findings(findings: Sequence[Finding], where: str, width: int, *, colo
         return (typer.style(head, **style) if colored else head) + f"\n{_INDENT}".join(lines)
 
     paragraphs = []
-    for each in findings:
-        problem = wrapper.wrap(printable(f"{each.problem} [{each.check}]"))
+    for finding in findings:
+        problem = wrapper.wrap(printable(f"{finding.problem} [{finding.check}]"))
         lines = [
-            line(each.severity.upper(), problem, fg=_COLORS[each.severity], bold=True),
-            line("  why", wrapper.wrap(each.impact), dim=True),
-            line("  do", wrapper.wrap(printable(each.remedy)), dim=True),
+            line(finding.severity.upper(), problem, fg=_COLORS[finding.severity], bold=True),
+            line("  why", wrapper.wrap(finding.impact), dim=True),
+            line("  do", wrapper.wrap(printable(finding.remedy)), dim=True),
         ]
-        if each.command:
-            lines.append(line("  run", [printable(each.command)], dim=True))
+        if finding.command:
+            lines.append(line("  run", [printable(finding.command)], dim=True))
         paragraphs.append("\n".join(lines))
-    counts = Counter(each.severity for each in findings)
+    counts = Counter(finding.severity for finding in findings)
     summary = ", ".join(f"{severity}: {count}" for severity, count in counts.items())
     return "\n\n".join([*paragraphs, printable(f"{summary or 'nothing is wrong'} at {where}")])

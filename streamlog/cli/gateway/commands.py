@@ -72,8 +72,8 @@ def run_sqs_gateway(
         )
     if keys_file and target.node_certs_dir:
         raise CommandFailed("--node-certs-dir would give every key a node's rights", EXIT_USAGE)
-    if lacking := install_hint_if_missing("sqs"):
-        raise CommandFailed(lacking)
+    if install_hint := install_hint_if_missing("sqs"):
+        raise CommandFailed(install_hint)
     run_command(_serve_sqs(endpoint, keys_file, target), target)
 
 
@@ -85,13 +85,18 @@ async def _serve_sqs(endpoint: HttpEndpoint, keys_file: Path | None, target: Tar
     from streamlog.gateways.sqs.keys import GatewayKeys
 
     def connect(key: str | None) -> Client:
-        connection = target.client_arguments()
+        client_arguments = target.client_arguments()
         if key:
-            own = target.security or Security()
-            connection["security"] = replace(
-                own, user=None, password=None, password_file=None, token_file=None, token=key
+            gateway_security = target.security or Security()
+            client_arguments["security"] = replace(
+                gateway_security,
+                user=None,
+                password=None,
+                password_file=None,
+                token_file=None,
+                token=key,
             )
-        return Client(**connection, client_id="sqs-gateway")
+        return Client(**client_arguments, client_id="sqs-gateway")
 
     try:
         connections_max = min(CONNECTIONS_MAX, reserve_descriptors(open_files=0))
@@ -104,10 +109,10 @@ async def _serve_sqs(endpoint: HttpEndpoint, keys_file: Path | None, target: Tar
         await keys.check_cluster_access()
         with endpoint.listen() as listener:
             url = endpoint.url(listener)
-            checked = "checked" if keys_file else "not checked"
+            signature_status = "checked" if keys_file else "not checked"
             async with serving_asgi(gateway, listener, endpoint.https, connections_max):
                 typer.echo(
-                    f"SQS and SNS at {url} for the cluster at {target.bootstrap}; signatures are {checked}\n"
+                    f"SQS and SNS at {url} for the cluster at {target.bootstrap}; signatures are {signature_status}\n"
                     f"try: aws --endpoint-url {url} sqs create-queue --queue-name orders"
                 )
                 try:

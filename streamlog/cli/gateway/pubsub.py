@@ -153,10 +153,10 @@ async def serving_pubsub(
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
     except ValueError as error:
-        why = security.replace_argument_names_with_flags(str(error)).replace(
+        error_message = security.replace_argument_names_with_flags(str(error)).replace(
             "--token-file", "--shared-token-file"
         )
-        raise CommandFailed(why, EXIT_USAGE) from None
+        raise CommandFailed(error_message, EXIT_USAGE) from None
     host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
     async with AsyncExitStack() as stack:
         stack.push_async_callback(clients.aclose)

@@ -33,21 +33,21 @@ async def delete_group(
     Its committed offsets are deleted too. Consumers that later join a group of this name start at
     their own configured position.
     """
-    found = await admin.describe_group(group, lag=False)
-    if found.members:
-        members = format_count(len(found.members), "member")
-        raise CommandFailed(f"{group} has {members}; {STOP_MEMBERS_ADVICE}")
-    count = sum(each.committed is not None for each in found.partitions)
+    description = await admin.describe_group(group, lag=False)
+    if description.members:
+        members_text = format_count(len(description.members), "member")
+        raise CommandFailed(f"{group} has {members_text}; {STOP_MEMBERS_ADVICE}")
+    offset_count = sum(partition.committed is not None for partition in description.partitions)
     if not dry_run:
-        offsets = format_count(count, "committed offset")
-        await confirm(f"delete group {group} with {offsets} at {target.bootstrap}?", yes=yes)
+        offsets_text = format_count(offset_count, "committed offset")
+        await confirm(f"delete group {group} with {offsets_text} at {target.bootstrap}?", yes=yes)
         with (
             with_error_advice()
         ):  # GROUP_NOT_EMPTY says whether a new member or a transaction is the cause.
-            count = await admin.delete_group(group)
+            offset_count = await admin.delete_group(group)
     print_result(
-        f"{'would delete' if dry_run else 'deleted'} {group}: {format_count(count, 'committed offset')}",
-        {"group": group, "positions": count, "dry_run": dry_run},
+        f"{'would delete' if dry_run else 'deleted'} {group}: {format_count(offset_count, 'committed offset')}",
+        {"group": group, "positions": offset_count, "dry_run": dry_run},
         output,
     )
 
@@ -65,21 +65,25 @@ async def delete_offsets(
 
     No member of the consumer group may be subscribed to these topics.
     """
-    choices = parse_topic_selections(topics or [])
-    if not choices:
+    selections = parse_topic_selections(topics or [])
+    if not selections:
         raise CommandFailed("name the topics with --topic", EXIT_USAGE)
-    committed = await admin.group_offsets(group)
-    pairs = [pair for pair in await selected_partitions(admin, choices) if pair in committed]
-    count = len(pairs)
-    if pairs and not dry_run:
-        offsets = format_count(count, "committed offset")
-        await confirm(f"delete {offsets} of {group} at {target.bootstrap}?", yes=yes)
+    committed_offsets = await admin.group_offsets(group)
+    partition_keys = [
+        partition_key
+        for partition_key in await selected_partitions(admin, selections)
+        if partition_key in committed_offsets
+    ]
+    offset_count = len(partition_keys)
+    if partition_keys and not dry_run:
+        offsets_text = format_count(offset_count, "committed offset")
+        await confirm(f"delete {offsets_text} of {group} at {target.bootstrap}?", yes=yes)
         with with_error_advice(
             GROUP_SUBSCRIBED="stop the members, or set the offsets with 'streamlog group reset'"
         ):
-            count = await admin.delete_group_offsets(group, pairs)
+            offset_count = await admin.delete_group_offsets(group, partition_keys)
     print_result(
-        f"{'would delete' if dry_run else 'deleted'} {format_count(count, 'committed offset')} of {group}",
-        {"group": group, "positions": count, "dry_run": dry_run},
+        f"{'would delete' if dry_run else 'deleted'} {format_count(offset_count, 'committed offset')} of {group}",
+        {"group": group, "positions": offset_count, "dry_run": dry_run},
         output,
     )

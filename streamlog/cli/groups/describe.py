@@ -50,21 +50,21 @@ async def list_groups(
     _check_watch_options(watched, number)
 
     async def fetch_rows() -> list[dict[str, Any]]:
-        listed = await admin.list_groups()
+        group_listings = await admin.list_groups()
         if not lag:
-            return [_group_listing_row(each) for each in listed]
+            return [_group_listing_row(listing) for listing in group_listings]
         limit = asyncio.Semaphore(CONCURRENT_DESCRIBES_MAX)
-        found = await asyncio.gather(
-            *(_describe_if_available(admin, each.name, limit) for each in listed)
+        descriptions = await asyncio.gather(
+            *(_describe_if_available(admin, listing.name, limit) for listing in group_listings)
         )
         return [
-            _group_listing_row(each)
+            _group_listing_row(listing)
             | {
                 "lag_records": group and group.lag_records,
                 "lag_seconds": group and group.lag_seconds,
                 "findings": group and len(group.findings),
             }
-            for each, group in zip(listed, found, strict=True)
+            for listing, group in zip(group_listings, descriptions, strict=True)
         ]
 
     if watched:
@@ -133,21 +133,33 @@ async def describe_group(
             )
         echo(group_as_csv(await admin.describe_group(group)), nl=False)
         return
-    form = OutputFormat(output.value)
+    output_format = OutputFormat(output.value)
     if watched:
-        screen = GroupWatchRenderer(form)
-        await watch(lambda: admin.describe_group(group), screen.draw, interval, form, number=number)
+        renderer = GroupWatchRenderer(output_format)
+        await watch(
+            lambda: admin.describe_group(group),
+            renderer.draw,
+            interval,
+            output_format,
+            number=number,
+        )
     else:
-        described = await admin.describe_group(group)
-        behind = {(p.topic, p.partition) for p in described.partitions if p.lag_records != 0}
-        holds = await find_blocking_transactions(admin, lambda *pair: pair in behind, group)
+        description = await admin.describe_group(group)
+        lagging_partitions = {
+            (partition.topic, partition.partition)
+            for partition in description.partitions
+            if partition.lag_records != 0
+        }
+        blocking_transactions = await find_blocking_transactions(
+            admin, lambda *partition_key: partition_key in lagging_partitions, group
+        )
         print_result(
-            group_as_text(described, holds),
-            group_as_json(described) | blocking_transactions_json(holds),
-            form,
+            group_as_text(description, blocking_transactions),
+            group_as_json(description) | blocking_transactions_json(blocking_transactions),
+            output_format,
         )
 
 
-def _check_watch_options(watched: bool, number: int | None) -> None:
-    if number is not None and not watched:
+def _check_watch_options(should_watch: bool, refresh_count: int | None) -> None:
+    if refresh_count is not None and not should_watch:
         raise CommandFailed("-n needs --watch", EXIT_USAGE)

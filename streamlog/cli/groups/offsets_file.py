@@ -35,7 +35,7 @@ def read_offsets(path: str) -> OffsetsByPartition:
 
     Raises CommandFailed with the location of the problem.
     """
-    where = "standard input" if path == STANDARD_INPUT else path
+    source_name = "standard input" if path == STANDARD_INPUT else path
     try:
         if path == STANDARD_INPUT:
             data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
@@ -43,56 +43,60 @@ def read_offsets(path: str) -> OffsetsByPartition:
             with Path(path).open("rb") as file:
                 data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise CommandFailed(f"{where}: {error.strerror or error}", EXIT_USAGE) from error
+        raise CommandFailed(f"{source_name}: {error.strerror or error}", EXIT_USAGE) from error
     if len(data) > FILE_BYTES_MAX:
-        raise _invalid_file_error(where, f"larger than {FILE_BYTES_MAX} bytes")
+        raise _invalid_file_error(source_name, f"larger than {FILE_BYTES_MAX} bytes")
     try:
         text = decode_text(data)
     except UnusableFile as error:
-        raise _invalid_file_error(where, f"it {error}") from error
-    return parse_offsets(text, where)
+        raise _invalid_file_error(source_name, f"it {error}") from error
+    return parse_offsets(text, source_name)
 
 
-def parse_offsets(text: str, where: str) -> OffsetsByPartition:
-    """Parse JSON or CSV text into offsets. `where` names the source in error messages."""
+def parse_offsets(text: str, source_name: str) -> OffsetsByPartition:
+    """Parse JSON or CSV text into offsets. `source_name` names the source in error messages."""
     if not text.strip():
-        raise _invalid_file_error(where, "it is empty")
+        raise _invalid_file_error(source_name, "it is empty")
     is_json = text.lstrip()[0] in "[{"
-    found: OffsetsByPartition = {}
-    for place, row in _parse_json_rows(text, where) if is_json else _parse_csv_rows(text, where):
-        pair, offset = _parse_row(f"{where} {place}", row)
+    offsets_by_partition: OffsetsByPartition = {}
+    for row_label, row in (
+        _parse_json_rows(text, source_name) if is_json else _parse_csv_rows(text, source_name)
+    ):
+        partition_key, offset = _parse_row(f"{source_name} {row_label}", row)
         if offset is None:
             continue
-        if pair in found:
-            raise _invalid_file_error(f"{where} {place}", f"{pair[0]}/{pair[1]} appears twice")
-        found[pair] = offset
-    if not found:
-        raise _invalid_file_error(where, "it contains no offsets")
-    return found
+        if partition_key in offsets_by_partition:
+            raise _invalid_file_error(
+                f"{source_name} {row_label}", f"{partition_key[0]}/{partition_key[1]} appears twice"
+            )
+        offsets_by_partition[partition_key] = offset
+    if not offsets_by_partition:
+        raise _invalid_file_error(source_name, "it contains no offsets")
+    return offsets_by_partition
 
 
-def _parse_json_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _parse_json_rows(text: str, source_name: str) -> Iterator[tuple[str, dict[str, Any]]]:
     try:
         content = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise _invalid_file_error(where, f"invalid JSON: {error}") from error
+        raise _invalid_file_error(source_name, f"invalid JSON: {error}") from error
     rows = content.get("partitions") if isinstance(content, dict) else content
     if not isinstance(rows, list):
         raise _invalid_file_error(
-            where, "neither a list of offsets nor an object with 'partitions'"
+            source_name, "neither a list of offsets nor an object with 'partitions'"
         )
-    for number, row in enumerate(rows, start=1):
+    for entry_number, row in enumerate(rows, start=1):
         if not isinstance(row, dict):
-            raise _invalid_file_error(f"{where} entry {number}", "not an object")
-        yield f"entry {number}", row
+            raise _invalid_file_error(f"{source_name} entry {entry_number}", "not an object")
+        yield f"entry {entry_number}", row
 
 
-def _parse_csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def _parse_csv_rows(text: str, source_name: str) -> Iterator[tuple[str, dict[str, Any]]]:
     reader = csv.reader(text.splitlines())
     columns: list[str] | None = None
     try:
         for cells in reader:
-            line = f"line {reader.line_num}"
+            line_label = f"line {reader.line_num}"
             if not any(cell.strip() for cell in cells) or cells[0].lstrip().startswith("#"):
                 continue
             values = [cell.strip().removeprefix(TEXT_PREFIX) for cell in cells]
@@ -102,31 +106,34 @@ def _parse_csv_rows(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]
                     continue
                 columns = list(COLUMNS)
             if len(values) < len(COLUMNS):
-                raise _invalid_file_error(f"{where} {line}", "expected topic,partition,offset")
-            yield line, dict(zip(columns, values, strict=False))
+                raise _invalid_file_error(
+                    f"{source_name} {line_label}", "expected topic,partition,offset"
+                )
+            yield line_label, dict(zip(columns, values, strict=False))
     except csv.Error as error:
-        raise _invalid_file_error(where, f"invalid CSV: {error}") from error
+        raise _invalid_file_error(source_name, f"invalid CSV: {error}") from error
 
 
-def _parse_row(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
+def _parse_row(location: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
     """Parse a row of the offsets file into ((topic, partition), offset). A missing offset is None."""
     topic = row.get("topic")
     offset = row.get("offset")
     partition = _parse_whole_number(row.get("partition"))
     if not isinstance(topic, str) or not topic:
-        raise _invalid_file_error(place, f"the topic is {topic!r}")
+        raise _invalid_file_error(location, f"the topic is {topic!r}")
     if partition is None:
         raise _invalid_file_error(
-            place, f"the partition is {row.get('partition')!r}, which is not a whole number"
+            location, f"the partition is {row.get('partition')!r}, which is not a whole number"
         )
     if offset is None or offset in {"", "-"}:
         return (topic, partition), None
-    number = _parse_whole_number(offset)
-    if number is None or number > OFFSET_MAX:
+    parsed_offset = _parse_whole_number(offset)
+    if parsed_offset is None or parsed_offset > OFFSET_MAX:
         raise _invalid_file_error(
-            place, f"the offset is {offset!r}, which is not a whole number from 0 to {OFFSET_MAX}"
+            location,
+            f"the offset is {offset!r}, which is not a whole number from 0 to {OFFSET_MAX}",
         )
-    return (topic, partition), number
+    return (topic, partition), parsed_offset
 
 
 def _parse_whole_number(value: object) -> int | None:
@@ -137,5 +144,5 @@ def _parse_whole_number(value: object) -> int | None:
     return None
 
 
-def _invalid_file_error(where: str, what: str) -> CommandFailed:
-    return CommandFailed(f"{where}: {what}", EXIT_USAGE)
+def _invalid_file_error(location: str, problem: str) -> CommandFailed:
+    return CommandFailed(f"{location}: {problem}", EXIT_USAGE)

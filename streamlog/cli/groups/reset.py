@@ -106,10 +106,12 @@ async def reset_offsets(
 
     execute = execute and not dry_run
     options = {"--to": to, "--shift": shift, "--from-file": from_file}
-    given = [name for name, value in options.items() if value is not None]
-    if len(given) != 1:
+    given_options = [name for name, value in options.items() if value is not None]
+    if len(given_options) != 1:
         problem = (
-            f"{' and '.join(given)} cannot be combined" if given else "the new position is missing"
+            f"{' and '.join(given_options)} cannot be combined"
+            if given_options
+            else "the new position is missing"
         )
         raise CommandFailed(f"{problem}: give one of --to, --shift and --from-file", EXIT_USAGE)
     if create and shift is not None:
@@ -117,41 +119,52 @@ async def reset_offsets(
             "--create cannot be combined with --shift, because a new group has no offsets",
             EXIT_USAGE,
         )
-    choices = parse_topic_selections(topics or [])
-    place = None if to is None else parse_position_option("--to", to)
-    by = None if shift is None else parse_shift(shift)
-    in_file = None if from_file is None else read_offsets(from_file)
+    selections = parse_topic_selections(topics or [])
+    position = None if to is None else parse_position_option("--to", to)
+    shift_amount = None if shift is None else parse_shift(shift)
+    file_offsets = None if from_file is None else read_offsets(from_file)
 
-    known = await _fetch_group_partitions(admin, group, create=create)
-    pairs = (
-        await selected_partitions(admin, choices)
-        if choices
-        else [(p.topic, p.partition) for p in known]
+    group_partitions = await _fetch_group_partitions(admin, group, create=create)
+    partition_keys = (
+        await selected_partitions(admin, selections)
+        if selections
+        else [(partition.topic, partition.partition) for partition in group_partitions]
     )
-    if in_file is not None:
-        pairs = [pair for pair in in_file if not choices or pair in pairs]
-    if not pairs:
+    if file_offsets is not None:
+        partition_keys = [
+            partition_key
+            for partition_key in file_offsets
+            if not selections or partition_key in partition_keys
+        ]
+    if not partition_keys:
         raise CommandFailed(
             f"there is nothing to set: {group} has no committed offsets or subscriptions "
             "there; name topics with --topic"
         )
-    bounds = await fetch_log_bounds(admin, pairs)
-    wanted: OffsetsByPartition
-    if by is not None:
-        wanted = shifted_offsets(known, pairs, by)
-    elif place is not None:
-        wanted = await resolve_position_to_offsets(admin, target, place, bounds)
+    bounds = await fetch_log_bounds(admin, partition_keys)
+    new_offsets: OffsetsByPartition
+    if shift_amount is not None:
+        new_offsets = shifted_offsets(group_partitions, partition_keys, shift_amount)
+    elif position is not None:
+        new_offsets = await resolve_position_to_offsets(admin, target, position, bounds)
     else:
-        wanted = {pair: in_file[pair] for pair in pairs} if in_file else {}
-    if by is None:
-        check_offsets_in_range(wanted, bounds)
-    elif limited := sum(clamp_offset(at, bounds[pair]) != at for pair, at in wanted.items()):
+        new_offsets = (
+            {partition_key: file_offsets[partition_key] for partition_key in partition_keys}
+            if file_offsets
+            else {}
+        )
+    if shift_amount is None:
+        check_offsets_in_range(new_offsets, bounds)
+    elif clamped_count := sum(
+        clamp_offset(offset, bounds[partition_key]) != offset
+        for partition_key, offset in new_offsets.items()
+    ):
         print_note(
             "the shift is limited by the start or end of the log in "
-            f"{format_count(limited, 'partition')}"
+            f"{format_count(clamped_count, 'partition')}"
         )
 
-    rows = plan_offset_reset(known, bounds, wanted)
+    rows = plan_offset_reset(group_partitions, bounds, new_offsets)
     changes = {
         (row["topic"], row["partition"]): row["new_offset"]
         for row in rows
@@ -205,27 +218,39 @@ async def _fetch_group_partitions(
 
 
 def shifted_offsets(
-    known: Iterable[GroupPartitionLag], pairs: Iterable[PartitionKey], by: int
+    group_partitions: Iterable[GroupPartitionLag],
+    partition_keys: Iterable[PartitionKey],
+    shift_amount: int,
 ) -> OffsetsByPartition:
-    """Add `by` to each partition's committed offset. Skip partitions that have no committed offset."""
+    """Add `shift_amount` to each partition's committed offset. Skip partitions that have no committed offset."""
     from streamlog.client.operate.places import committed_offsets
 
-    committed = committed_offsets(known)
-    without = [pair for pair in pairs if pair not in committed]
-    if without:
+    offsets_by_partition = committed_offsets(group_partitions)
+    skipped_partitions = [
+        partition_key
+        for partition_key in partition_keys
+        if partition_key not in offsets_by_partition
+    ]
+    if skipped_partitions:
         print_note(
-            f"skipped {format_count(len(without), 'partition')} without a committed "
-            f"offset, such as {without[0][0]}/{without[0][1]}"
+            f"skipped {format_count(len(skipped_partitions), 'partition')} without a committed "
+            f"offset, such as {skipped_partitions[0][0]}/{skipped_partitions[0][1]}"
         )
-    return {pair: committed[pair] + by for pair in pairs if pair in committed}
+    return {
+        partition_key: offsets_by_partition[partition_key] + shift_amount
+        for partition_key in partition_keys
+        if partition_key in offsets_by_partition
+    }
 
 
 def check_offsets_in_range(wanted: OffsetsByPartition, bounds: BoundsByPartition) -> None:
     """Raise CommandFailed if a requested offset is before the start or after the end of its partition."""
     from streamlog.client.operate.places import describe_out_of_range
 
-    if refused := describe_out_of_range(wanted, bounds):
-        raise CommandFailed(f"out of range: offset {join_first_few(refused)}; nothing was changed")
+    if out_of_range_texts := describe_out_of_range(wanted, bounds):
+        raise CommandFailed(
+            f"out of range: offset {join_first_few(out_of_range_texts)}; nothing was changed"
+        )
 
 
 async def _reset_committed_offsets(

@@ -39,10 +39,11 @@ PARTITION_COLUMNS: Final = (
 )
 
 
-def _partitions_cell(pairs: Iterable[TopicPartition]) -> Cell:
+def _partitions_cell(partitions: Iterable[TopicPartition]) -> Cell:
     """Return a table cell that lists the partitions. JSON shows a list of strings like "orders/0"."""
     return Cell(
-        [f"{topic}/{partition}" for topic, partition in pairs], format_partition_list(pairs)
+        [f"{topic}/{partition}" for topic, partition in partitions],
+        format_partition_list(partitions),
     )
 
 
@@ -59,33 +60,33 @@ def group_as_json(group: GroupDescription) -> dict[str, Any]:
         "lag_seconds": group.lag_seconds,
         "empty_since_ms": group.empty_since_ms,
         "members": [_member_row(member) for member in group.members],
-        "partitions": [partition_lag_row(each) for each in group.partitions],
+        "partitions": [partition_lag_row(partition) for partition in group.partitions],
         "unowned": _partitions_cell(group.unowned),
         "findings": [
             {
-                "kind": each.kind,
-                "member": each.member_id or None,
-                "partition": "/".join(map(str, each.partition)) if each.partition else None,
-                "for_ms": each.for_ms,
-                "detail": each.detail,
+                "kind": finding.kind,
+                "member": finding.member_id or None,
+                "partition": "/".join(map(str, finding.partition)) if finding.partition else None,
+                "for_ms": finding.for_ms,
+                "detail": finding.detail,
             }
-            for each in group.findings
+            for finding in group.findings
         ],
         "rebalances": [
             {
-                "epoch": each.epoch,
-                "cause": each.cause,
-                "at_ms": Cell(each.at_ms, format_utc_time(each.at_ms)),
-                "member": each.member_id or None,
-                "detail": Cell(each.detail, each.detail or None),
+                "epoch": rebalance.epoch,
+                "cause": rebalance.cause,
+                "at_ms": Cell(rebalance.at_ms, format_utc_time(rebalance.at_ms)),
+                "member": rebalance.member_id or None,
+                "detail": Cell(rebalance.detail, rebalance.detail or None),
             }
-            for each in group.rebalances
+            for rebalance in group.rebalances
         ],
     }
 
 
 def _member_row(member: GroupMember) -> dict[str, Any]:
-    idle = format_duration(member.idle_ms) if member.assigned else None
+    idle_text = format_duration(member.idle_ms) if member.assigned else None
     return {
         "member": member.member_id,
         "instance": member.instance_id or None,
@@ -96,14 +97,14 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
         "connected": member.connected,
         "joined_at_ms": member.joined_at_ms,
         "silent_ms": member.silent_ms,
-        "idle_ms": Cell(member.idle_ms, idle),
+        "idle_ms": Cell(member.idle_ms, idle_text),
         "topics": list(member.topics),
         "pattern": member.pattern or None,
         "missing_topics": list(member.missing_topics),
         "assigned": _partitions_cell(member.assigned),
         "revoking": _partitions_cell(member.revoking),
         "target": _partitions_cell(member.target),
-        "held": [asdict(each) for each in member.held],
+        "held": [asdict(held_records) for held_records in member.held],
         "session_timeout_ms": member.session_timeout_ms,
         "rebalance_timeout_ms": member.rebalance_timeout_ms,
     }
@@ -111,18 +112,18 @@ def _member_row(member: GroupMember) -> dict[str, Any]:
 
 def partition_lag_row(partition: GroupPartitionLag) -> dict[str, Any]:
     """Return the row that shows a consumer group's progress in one partition."""
-    committed = partition.committed
+    committed_offset = partition.committed
     return {
         "topic": partition.topic,
         "partition": partition.partition,
         "member": partition.member_id or None,
-        "offset": None if committed is None else committed.offset,
+        "offset": None if committed_offset is None else committed_offset.offset,
         "start": partition.start_offset,
         "end": partition.end_offset,
         "lag_records": partition.lag_records,
         "lag_seconds": partition.lag_seconds,
-        "committed_at_ms": None if committed is None else committed.committed_at_ms,
-        "metadata": "" if committed is None else committed.metadata,
+        "committed_at_ms": None if committed_offset is None else committed_offset.committed_at_ms,
+        "metadata": "" if committed_offset is None else committed_offset.metadata,
     }
 
 
@@ -138,15 +139,15 @@ def group_as_csv(group: GroupDescription) -> str:
 
 def format_group_summary(group: GroupDescription) -> str:
     """Return two lines that summarize the consumer group's state and lag."""
-    first = f"{group.name}: {group.phase.value}, {format_count(len(group.members), 'member')}"
+    first_line = f"{group.name}: {group.phase.value}, {format_count(len(group.members), 'member')}"
     if group.protocol_type:
-        first += f", Kafka's classic protocol ({group.protocol_type})"
+        first_line += f", Kafka's classic protocol ({group.protocol_type})"
     if group.assignor:
-        first += f", assignor {group.assignor}"
-    first += f", epoch {group.epoch}, coordinated by node {group.coordinator_node_id}"
+        first_line += f", assignor {group.assignor}"
+    first_line += f", epoch {group.epoch}, coordinated by node {group.coordinator_node_id}"
     if group.empty_since_ms:
-        first += f", empty since {format_utc_time(group.empty_since_ms)}"
-    return f"{printable(first)}\n{format_total_lag(group)}"
+        first_line += f", empty since {format_utc_time(group.empty_since_ms)}"
+    return f"{printable(first_line)}\n{format_total_lag(group)}"
 
 
 def format_total_lag(group: GroupDescription) -> str:
@@ -157,10 +158,10 @@ def format_total_lag(group: GroupDescription) -> str:
     if group.lag_records:
         line = f"lag: {format_record_count(group.lag_records, group.lag_is_upper_bound)}, the oldest unread for"
         line += f" {format_duration((group.lag_seconds or 0) * 1_000)}"
-    if unknown := sum(each.lag_records is None for each in group.partitions):
-        line += f", {format_count(unknown, 'partition')} not known"
-    if beyond := sum(map(_is_beyond_log_end, group.partitions)):
-        line += f", {format_count(beyond, 'committed offset')} beyond the end of the log"
+    if unknown_lag_count := sum(partition.lag_records is None for partition in group.partitions):
+        line += f", {format_count(unknown_lag_count, 'partition')} not known"
+    if beyond_end_count := sum(map(_is_beyond_log_end, group.partitions)):
+        line += f", {format_count(beyond_end_count, 'committed offset')} beyond the end of the log"
     return line
 
 
@@ -174,40 +175,50 @@ def _is_beyond_log_end(partition: GroupPartitionLag) -> bool:
 
 
 def format_group_problems(
-    group: GroupDescription, holds: Sequence[BlockingTransaction] = ()
+    group: GroupDescription, blocking_transactions: Sequence[BlockingTransaction] = ()
 ) -> list[str]:
     """Return one line for each problem of the consumer group."""
     lines = []
-    for each in group.findings:
-        whom = f"{each.member_id} " if each.member_id else ""
-        lasting = f" for {format_duration(each.for_ms)}" if each.for_ms else ""
-        lines.append(f"! {each.kind}: {whom}{printable(each.detail)}{lasting}")
+    for finding in group.findings:
+        member_prefix = f"{finding.member_id} " if finding.member_id else ""
+        duration_suffix = f" for {format_duration(finding.for_ms)}" if finding.for_ms else ""
+        lines.append(
+            f"! {finding.kind}: {member_prefix}{printable(finding.detail)}{duration_suffix}"
+        )
     stall = find_stall(group, time.time_ns() // 1_000_000)
-    lines += [f"! {'stuck' if each.is_cause else 'slow'}: {each.text}" for each in stall.holdings]
+    lines += [
+        f"! {'stuck' if unfinished_records.is_cause else 'slow'}: {unfinished_records.text}"
+        for unfinished_records in stall.holdings
+    ]
     if stall.is_stuck and stall.cause is None:
         lines.append(f"! stuck: {UNKNOWN_CAUSE_TEXT}")
-    lines += [each.warning_line for each in holds]
+    lines += [transaction.warning_line for transaction in blocking_transactions]
     if remark := describe_transaction_wait(
-        group, {name for each in holds for name in each.partitions}
+        group, {name for transaction in blocking_transactions for name in transaction.partitions}
     ):
         lines.append(f"! held: {remark}; see 'streamlog transaction list'")
     return lines + [
-        f"! beyond_end: {each.topic}/{each.partition} is read from {each.committed.offset} on, and its"
-        f" log ends at {each.end_offset}; 'streamlog group reset' moves the group"
-        for each in group.partitions
-        if each.committed is not None and _is_beyond_log_end(each)
+        f"! beyond_end: {partition.topic}/{partition.partition} is read from {partition.committed.offset} on, and its"
+        f" log ends at {partition.end_offset}; 'streamlog group reset' moves the group"
+        for partition in group.partitions
+        if partition.committed is not None and _is_beyond_log_end(partition)
     ]
 
 
-def group_as_text(group: GroupDescription, holds: Sequence[BlockingTransaction] = ()) -> str:
+def group_as_text(
+    group: GroupDescription, blocking_transactions: Sequence[BlockingTransaction] = ()
+) -> str:
     """Return the full description of a consumer group as text."""
     row = group_as_json(group)
-    parts = [format_group_summary(group), "\n".join(format_group_problems(group, holds))]
+    sections = [
+        format_group_summary(group),
+        "\n".join(format_group_problems(group, blocking_transactions)),
+    ]
     if row["members"]:
-        parts.append(format_table(row["members"], MEMBER_COLUMNS))
+        sections.append(format_table(row["members"], MEMBER_COLUMNS))
     if row["partitions"]:
-        parts.append(format_table(row["partitions"], PARTITION_COLUMNS))
+        sections.append(format_table(row["partitions"], PARTITION_COLUMNS))
     if row["rebalances"]:
         columns = ["at_ms", "epoch", "cause", "member", "detail"]
-        parts.append(format_table(row["rebalances"][::-1], columns))
-    return "\n\n".join(filter(None, parts))
+        sections.append(format_table(row["rebalances"][::-1], columns))
+    return "\n\n".join(filter(None, sections))

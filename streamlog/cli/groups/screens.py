@@ -29,10 +29,10 @@ LINES_MIN: Final = 5
 Rows = list[dict[str, Any]]
 
 
-def _truncated_table(rows: Rows, room: int, columns: list[str] | None = None) -> str:
-    room = max(LINES_MIN, room)
-    more = f"\nand {len(rows) - room} more" if len(rows) > room else ""
-    return format_table(rows[:room], columns) + more
+def _truncated_table(rows: Rows, rows_max: int, columns: list[str] | None = None) -> str:
+    rows_max = max(LINES_MIN, rows_max)
+    overflow_note = f"\nand {len(rows) - rows_max} more" if len(rows) > rows_max else ""
+    return format_table(rows[:rows_max], columns) + overflow_note
 
 
 def make_list_renderer(
@@ -44,17 +44,17 @@ def make_list_renderer(
     """
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
-        stamp = format_utc_time(int(at_s * 1_000))
+        timestamp = format_utc_time(int(at_s * 1_000))
         if output is OutputFormat.JSON:
-            return json_line({"at": stamp, f"{kind}s": rows})
+            return json_line({"at": timestamp, f"{kind}s": rows})
         if height is None:
             lines = [
-                f"{stamp} {row[kind]} {format_log_fields({k: row[k] for k in row if k != kind})}"
+                f"{timestamp} {row[kind]} {format_log_fields({column: row[column] for column in row if column != kind})}"
                 for row in rows
             ]
-            return "\n".join(lines or [f"{stamp} no {kind}s"])
-        shown = _truncated_table(rows, height - 4) if rows else f"no {kind}s"
-        return f"{stamp}  Ctrl-C ends\n\n{shown}"
+            return "\n".join(lines or [f"{timestamp} no {kind}s"])
+        table_text = _truncated_table(rows, height - 4) if rows else f"no {kind}s"
+        return f"{timestamp}  Ctrl-C ends\n\n{table_text}"
 
     return draw
 
@@ -71,72 +71,78 @@ class GroupWatchRenderer:
 
     def draw(self, group: GroupDescription, at_s: float, height: int | None) -> str:
         """Return the text for one refresh of `--watch`: a full screen, log lines or a line of JSON."""
-        stamp = format_utc_time(int(at_s * 1_000))
+        timestamp = format_utc_time(int(at_s * 1_000))
         if self._output is OutputFormat.JSON:
-            return json_line({"at": stamp, **group_as_json(group)})
+            return json_line({"at": timestamp, **group_as_json(group)})
         rates = self._update_lag_rates(group, at_s)
         if height is None:
-            return "\n".join(_format_lag_log_lines(group, stamp, rates))
+            return "\n".join(_format_lag_log_lines(group, timestamp, rates))
         findings = format_group_problems(group)
-        head = [
-            f"{stamp}  Ctrl-C ends",
+        header_lines = [
+            f"{timestamp}  Ctrl-C ends",
             *format_group_summary(group).splitlines(),
             *findings[:LINES_MIN],
         ]
         if len(findings) > LINES_MIN:
-            head.append(f"! and {len(findings) - LINES_MIN} more")
-        worst_first = sorted(
+            header_lines.append(f"! and {len(findings) - LINES_MIN} more")
+        partitions_by_lag = sorted(
             group.partitions,
-            key=lambda each: (-(each.lag_records or 0), each.topic, each.partition),
+            key=lambda partition: (
+                -(partition.lag_records or 0),
+                partition.topic,
+                partition.partition,
+            ),
         )
         rows = [
             {
-                **partition_lag_row(each),
-                "change": _format_lag_rate(rates.get((each.topic, each.partition))),
+                **partition_lag_row(partition),
+                "change": _format_lag_rate(rates.get((partition.topic, partition.partition))),
             }
-            for each in worst_first
+            for partition in partitions_by_lag
         ]
-        shown = "\n".join(head)
+        screen_text = "\n".join(header_lines)
         if rows:
             columns = [*PARTITION_COLUMNS, "change"]
-            shown += f"\n\n{_truncated_table(rows, height - len(head) - 3, columns)}"
-        return shown
+            screen_text += f"\n\n{_truncated_table(rows, height - len(header_lines) - 3, columns)}"
+        return screen_text
 
     def _update_lag_rates(
         self, group: GroupDescription, at_s: float
     ) -> dict[tuple[str, int], float]:
         """Return each partition's change of lag in offsets per second. Falling lag is negative."""
         lags = {
-            (each.topic, each.partition): each.lag_records
-            for each in group.partitions
-            if each.lag_records is not None
+            (partition.topic, partition.partition): partition.lag_records
+            for partition in group.partitions
+            if partition.lag_records is not None
         }
-        (before_s, before), self._previous_lags = self._previous_lags, (at_s, lags)
+        (previous_at_s, previous_lags), self._previous_lags = self._previous_lags, (at_s, lags)
         return {
-            pair: (lag - before[pair]) / (at_s - before_s)
-            for pair, lag in lags.items()
-            if pair in before and at_s > before_s
+            partition_key: (lag - previous_lags[partition_key]) / (at_s - previous_at_s)
+            for partition_key, lag in lags.items()
+            if partition_key in previous_lags and at_s > previous_at_s
         }
 
 
 def _format_lag_log_lines(
-    group: GroupDescription, stamp: str, rates: dict[tuple[str, int], float]
+    group: GroupDescription, timestamp: str, rates: dict[tuple[str, int], float]
 ) -> list[str]:
     """Return a log line for the consumer group, and one for each partition that lags."""
-    about = {
+    group_fields = {
         "members": len(group.members),
         "lag_records": group.lag_records,
         "lag_seconds": group.lag_seconds,
         "change": _format_lag_rate(sum(rates.values())) if rates else None,
         "findings": len(group.findings),
     }
-    lines = [f"{stamp} {group.name} {group.phase.value} {format_log_fields(about)}"]
+    lines = [f"{timestamp} {group.name} {group.phase.value} {format_log_fields(group_fields)}"]
     for row in map(partition_lag_row, group.partitions):
         if row["lag_records"]:
-            words = format_log_fields(
+            fields_text = format_log_fields(
                 {key: row[key] for key in ("lag_records", "lag_seconds", "member")}
             )
-            lines.append(f"{stamp} {group.name} {row['topic']}/{row['partition']} {words}")
+            lines.append(
+                f"{timestamp} {group.name} {row['topic']}/{row['partition']} {fields_text}"
+            )
     return lines
 
 

@@ -83,9 +83,11 @@ def import_rabbitmq(
     from streamlog.tools.rabbitmq_import.importer import apply_import_plan, compare_with_cluster
     from streamlog.tools.rabbitmq_import.translation import build_import_plan
 
-    applies = policies is PolicyChoice.APPLY
+    should_apply_policies = policies is PolicyChoice.APPLY
     plan = build_import_plan(
-        _read_definitions_file(file, vhost), applies_policies=applies, with_users=users
+        _read_definitions_file(file, vhost),
+        applies_policies=should_apply_policies,
+        with_users=users,
     )
     if plan.has_policies and policies is None and not dry_run:
         raise CommandFailed(
@@ -97,12 +99,12 @@ def import_rabbitmq(
     async def work() -> None:
         async with new_admin_client(target) as admin:
             await compare_with_cluster(admin, plan)
-            if dry_run or not (new := sum(step.state == "new" for step in plan.steps)):
+            if dry_run or not (new_count := sum(step.state == "new" for step in plan.steps)):
                 return
             if not yes:
                 echo(_plan_as_text(plan, "new"), err=True)
             await confirm(
-                f"create {format_count(new, 'definition')} at {target.bootstrap}?", yes=yes
+                f"create {format_count(new_count, 'definition')} at {target.bootstrap}?", yes=yes
             )
             try:
                 await apply_import_plan(admin, plan)
@@ -116,8 +118,8 @@ def import_rabbitmq(
         _plan_as_json(plan) | {"dry_run": dry_run},
         output,
     )
-    if failed := sum(step.state == "failed" for step in plan.steps):
-        raise CommandFailed(f"{format_count(failed, 'definition')} cannot be created")
+    if failed_count := sum(step.state == "failed" for step in plan.steps):
+        raise CommandFailed(f"{format_count(failed_count, 'definition')} cannot be created")
 
 
 def _read_definitions_file(file: Path, vhost: str | None) -> Definitions:
@@ -136,30 +138,38 @@ def _plan_as_text(plan: RabbitImportPlan, state: str) -> str:
     sections = {
         "These would be created.": [step.label for step in plan.steps if step.state == "new"],
         **{explanation: list(subjects) for explanation, subjects in plan.remarks.items()},
-        "These cannot be created.": [f"{e.label}: {e.error}" for e in plan.steps if e.error],
+        "These cannot be created.": [
+            f"{step.label}: {step.error}" for step in plan.steps if step.error
+        ],
     }
-    parts = []
+    paragraphs = []
     for heading, subjects in sections.items():
-        lines = [f"  {printable(each)}" for each in subjects[:SUBJECTS_SHOWN_MAX]]
+        lines = [f"  {printable(subject)}" for subject in subjects[:SUBJECTS_SHOWN_MAX]]
         if len(subjects) > SUBJECTS_SHOWN_MAX:
             lines.append(f"  and {len(subjects) - SUBJECTS_SHOWN_MAX:,} more, which -o json lists")
         if lines:
-            parts.append("\n".join([textwrap.fill(heading, 100, break_on_hyphens=False), *lines]))
-    counts = Counter[tuple[str, str]]((each.kind, each.state) for each in plan.steps)
+            paragraphs.append(
+                "\n".join([textwrap.fill(heading, 100, break_on_hyphens=False), *lines])
+            )
+    counts = Counter[tuple[str, str]]((step.kind, step.state) for step in plan.steps)
     states = state, "existing", "failed"
     rows = [
-        {"kind": kind, **{each: counts[kind, each] for each in states}} for kind in DEFINITION_KINDS
+        {"kind": kind, **{step_state: counts[kind, step_state] for step_state in states}}
+        for kind in DEFINITION_KINDS
     ]
-    return "\n\n".join([*parts, format_table(rows)])
+    return "\n\n".join([*paragraphs, format_table(rows)])
 
 
 def _plan_as_json(plan: RabbitImportPlan) -> dict[str, Any]:
     return {
         "definitions": [
-            {"kind": e.kind, "subject": e.label, "state": e.state, "error": e.error}
-            for e in plan.steps
+            {"kind": step.kind, "subject": step.label, "state": step.state, "error": step.error}
+            for step in plan.steps
         ],
-        "remarks": [{"explanation": k, "subjects": list(v)} for k, v in plan.remarks.items()],
+        "remarks": [
+            {"explanation": explanation, "subjects": list(subjects)}
+            for explanation, subjects in plan.remarks.items()
+        ],
     }
 
 

@@ -61,15 +61,19 @@ async def run_import(
 ) -> None:
     """Run `streamlog import kafka`. Raises CommandFailed or ClientError."""
     note = request.tolerance.note
-    async with plan_import(request, target.client_arguments(), command_call_policy()) as planned:
-        importer = planned.importer
-        rows = list(map(_topic_plan_row, planned.plans))
-        text = f"{format_table(rows)}\ngroups: {', '.join(planned.groups) or 'none'}"
+    async with plan_import(
+        request, target.client_arguments(), command_call_policy()
+    ) as import_plan:
+        importer = import_plan.importer
+        rows = list(map(_topic_plan_row, import_plan.plans))
+        text = f"{format_table(rows)}\ngroups: {', '.join(import_plan.groups) or 'none'}"
         if dry_run:
-            print_result(text, {"dry_run": True, "topics": rows, "groups": planned.groups}, output)
+            print_result(
+                text, {"dry_run": True, "topics": rows, "groups": import_plan.groups}, output
+            )
         else:
             echo(text, err=True)
-        for plan in planned.plans:
+        for plan in import_plan.plans:
             for remark in plan.settings.notes:
                 note(f"{plan.name}: {remark}")
         if dry_run:
@@ -98,12 +102,12 @@ def _topic_plan_row(plan: TopicImportPlan) -> Row:
 
 
 def _print_result(
-    importer: KafkaImporter, topics: Sequence[str], finished: bool, output: OutputFormat
+    importer: KafkaImporter, topics: Sequence[str], is_finished: bool, output: OutputFormat
 ) -> None:
-    records = sum(copy.records for copy in importer.copies.values())
-    lines = [f"copied {format_count(records, 'record')}; lag {importer.lag}"]
+    record_count = sum(copy.records for copy in importer.copies.values())
+    lines = [f"copied {format_count(record_count, 'record')}; lag {importer.lag}"]
     lines += [f"group {name!r} is {state}" for name, state in importer.groups.items()]
-    if finished:
+    if is_finished:
         lines += [
             "finished: start producers and consumers here",
             f"when Kafka is gone: streamlog topic delete {' '.join(map(checkpoint_topic, topics))}",
@@ -111,5 +115,10 @@ def _print_result(
     else:
         lines += ["to switch: stop Kafka's producers and consumers, and run this with --finish"]
     groups = {name: state.name.lower() for name, state in importer.groups.items()}
-    content = {"records": records, "lag": importer.lag, "groups": groups, "finished": finished}
+    content = {
+        "records": record_count,
+        "lag": importer.lag,
+        "groups": groups,
+        "finished": is_finished,
+    }
     print_result("\n".join(lines), content, output)

@@ -76,7 +76,7 @@ def dump_log(
 
 
 def _batch_as_text(line: dict[str, Any]) -> str:
-    values = line.pop("values", None)
+    records = line.pop("values", None)
     order = line.pop("order", None)
     event = line.pop("transaction", None)
     head = "  ".join(f"{name} {value}" for name, value in line.items())
@@ -87,15 +87,21 @@ def _batch_as_text(line: dict[str, Any]) -> str:
         return f"{head}\n    transaction: {printable(text.format_map(event))}"
     if order is not None:
         steps = (
-            words.format(order[name])
-            for name, words in _CLEANING_ORDER_TEMPLATES.items()
+            template.format(order[name])
+            for name, template in _CLEANING_ORDER_TEMPLATES.items()
             if order.get(name)
         )
         return f"{head}\n    order: {', '.join(steps)}"
-    if values is None:
+    if records is None:
         return head
     return "\n".join(
-        [head, *(printable(f"    {v['offset']}  {v['key']}  {v['value']}") for v in values)]
+        [
+            head,
+            *(
+                printable(f"    {record['offset']}  {record['key']}  {record['value']}")
+                for record in records
+            ),
+        ]
     )
 
 

@@ -25,20 +25,25 @@ def verify_paths(paths: list[Path], output: OutputFormat) -> None:
     verdicts = list(FileCheckStatus)
     findings.sort(key=lambda finding: verdicts.index(finding.verdict))
     counts = Counter(finding.verdict for finding in findings)
-    found = {verdict: counts[verdict] for verdict in verdicts if counts[verdict]}
+    counts_by_verdict = {verdict: counts[verdict] for verdict in verdicts if counts[verdict]}
     rows = [
-        {"file": each.file, "what": each.what, "verdict": each.verdict, "next": each.next_step}
-        for each in findings
+        {
+            "file": finding.file,
+            "what": finding.what,
+            "verdict": finding.verdict,
+            "next": finding.next_step,
+        }
+        for finding in findings
     ]
     summary = (
         f"{format_count(len(findings), 'finding')}, {format_size(verification.read_bytes)} read: "
     )
-    summary += ", ".join(f"{number} {verdict}" for verdict, number in found.items())
-    content = {"files": rows, "sum": found, "read_bytes": verification.read_bytes}
+    summary += ", ".join(f"{count} {verdict}" for verdict, count in counts_by_verdict.items())
+    content = {"files": rows, "sum": counts_by_verdict, "read_bytes": verification.read_bytes}
     print_result(f"{format_table(rows)}\n{summary}", content, output)
-    if damaged := counts[FileCheckStatus.DAMAGED]:
+    if damaged_count := counts[FileCheckStatus.DAMAGED]:
         raise CommandFailed(
-            f"{damaged} of {format_count(len(findings), 'finding')} "
-            f"{'reports' if damaged == 1 else 'report'} damage; the column 'next' says "
+            f"{damaged_count} of {format_count(len(findings), 'finding')} "
+            f"{'reports' if damaged_count == 1 else 'report'} damage; the column 'next' says "
             "what to do"
         )

@@ -105,9 +105,9 @@ async def list_bindings(
         if is_filtered
         else (None, None)
     )
-    found = await admin.list_bindings(vhost=vhost, kind=kind, name=name)
+    bindings = await admin.list_bindings(vhost=vhost, kind=kind, name=name)
     print_listing(
-        found, output, "such bindings" if is_filtered else "bindings", ("vhost", *_COLUMNS)
+        bindings, output, "such bindings" if is_filtered else "bindings", ("vhost", *_COLUMNS)
     )
 
 
@@ -119,36 +119,42 @@ async def create_binding(
     With --from-topic, each new record of the topic is published to the exchange, with its key as the
     routing key. A binding from or to a topic works only while you keep your permissions on both ends.
     """
-    what, ends = binding.description_and_arguments()
+    description, binding_ends = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
     source = binding.source
     key = binding.key
     vhost = binding.vhost
-    if why := explain_foreign_wildcards(source, key):
+    if wildcard_problem := explain_foreign_wildcards(source, key):
         raise CommandFailed(
-            why + ", and 'streamlog mqtt bind' takes filters" * bool(binding.topic), EXIT_USAGE
+            wildcard_problem + ", and 'streamlog mqtt bind' takes filters" * bool(binding.topic),
+            EXIT_USAGE,
         )
 
     async def owners() -> list[str]:
         if not (name := source if binding.from_topic else binding.topic):
             return []  # Only a binding from or to a topic depends on its owner.
-        found = await admin.list_bindings(vhost=vhost, kind=TOPIC, name=name)
+        bindings = await admin.list_bindings(vhost=vhost, kind=TOPIC, name=name)
         return [
-            e.owner
-            for e in found
-            if e.arguments == parsed_arguments and ends.items() <= asdict(e).items()
+            existing_binding.owner
+            for existing_binding in bindings
+            if existing_binding.arguments == parsed_arguments
+            and binding_ends.items() <= asdict(existing_binding).items()
         ]
 
-    before = await owners()
-    created = await admin.declare_binding(**ends, vhost=vhost, arguments=parsed_arguments)
-    print_declaration_result(f"the {what}", output, created=created, owners=before + await owners())
+    previous_owners = await owners()
+    was_created = await admin.declare_binding(
+        **binding_ends, vhost=vhost, arguments=parsed_arguments
+    )
+    print_declaration_result(
+        f"the {description}", output, created=was_created, owners=previous_owners + await owners()
+    )
     if source == TOPIC_EXCHANGE and "/" in key:
         print_note(
             "a slash in this key matches a dot in an MQTT topic; the topic a/b has the key a.b"
         )
     if not (key or binding.from_topic):
-        for each in await admin.list_exchanges(vhost=vhost, name=source):
-            if each.type in {"direct", "topic"}:
+        for exchange in await admin.list_exchanges(vhost=vhost, name=source):
+            if exchange.type in {"direct", "topic"}:
                 print_note(
                     "without --key, this binding matches only messages with an empty routing key"
                 )
@@ -161,23 +167,25 @@ async def delete_binding(
 
     Give the options with which it was created. The destination keeps the messages that it has.
     """
-    what, ends = binding.description_and_arguments()
+    description, binding_ends = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
-    if not await admin.delete_binding(**ends, vhost=binding.vhost, arguments=parsed_arguments):
+    if not await admin.delete_binding(
+        **binding_ends, vhost=binding.vhost, arguments=parsed_arguments
+    ):
         raise CommandFailed(
-            f"the virtual host {binding.vhost!r} has no {what}; the key and the arguments must be"
+            f"the virtual host {binding.vhost!r} has no {description}; the key and the arguments must be"
             " those that 'streamlog messaging binding list' shows"
         )
-    print_result(f"deleted the {what}", {"deleted": True}, output)
+    print_result(f"deleted the {description}", {"deleted": True}, output)
 
 
 def _require_one_queue_exchange_or_topic(prefix: str, *names: str | None) -> tuple[str, str]:
     """Return the kind and name of the one queue, exchange or topic given. Raises CommandFailed."""
     kinds = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
-    if len(given := [(kind, name) for kind, name in kinds if name is not None]) != 1:
-        why = f"give exactly one of {prefix}queue, {prefix}exchange and {prefix}topic"
-        raise CommandFailed(why, EXIT_USAGE)
-    return given[0]
+    if len(given_names := [(kind, name) for kind, name in kinds if name is not None]) != 1:
+        error_message = f"give exactly one of {prefix}queue, {prefix}exchange and {prefix}topic"
+        raise CommandFailed(error_message, EXIT_USAGE)
+    return given_names[0]
 
 
 COMMANDS = CommandGroup(

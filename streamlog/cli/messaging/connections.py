@@ -31,12 +31,12 @@ async def list_connections(
 ) -> None:
     """List the connections of messaging clients, oldest first."""
     listing = await admin.list_connections(vhost=vhost)
-    found = sorted(listing.items, key=lambda each: each.opened_at_ms)
+    connections = sorted(listing.items, key=lambda connection: connection.opened_at_ms)
     columns = ["connection_id", "protocol", "vhost", "user", "address", "name", "client"]
     columns += ["opened_at_ms", "channels", "consumers", "unacknowledged"]
-    if any(each.blocked_reason for each in found):
+    if any(connection.blocked_reason for connection in connections):
         columns += ["blocked_ms", "blocked_reason"]
-    print_listing(found, output, "connections", columns)
+    print_listing(connections, output, "connections", columns)
     note_unreachable_nodes(listing, "connections")
 
 
@@ -56,8 +56,13 @@ async def close_connection(
     Its unacknowledged messages return to their queues, and its exclusive queues are deleted. Most
     clients connect again by themselves.
     """
-    known = {each.connection_id: each.address for each in (await admin.list_connections()).items}
-    action = f"close the connection {connection_id} ({known.get(connection_id, 'not listed')})"
+    addresses_by_id = {
+        connection.connection_id: connection.address
+        for connection in (await admin.list_connections()).items
+    }
+    action = (
+        f"close the connection {connection_id} ({addresses_by_id.get(connection_id, 'not listed')})"
+    )
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
     if not await admin.close_connection(connection_id, reason=reason):
@@ -76,9 +81,9 @@ async def list_consumers(
 ) -> None:
     """List the AMQP consumers of all nodes."""
     listing = await admin.list_consumers(vhost=vhost, queue=queue)
-    found = sorted(listing.items, key=lambda each: (each.vhost, each.queue))
+    consumers = sorted(listing.items, key=lambda consumer: (consumer.vhost, consumer.queue))
     noun = f"consumers of a queue named {queue!r}" if queue else "consumers"
-    print_listing(found, output, noun, ("vhost", "queue", *CONSUMER_COLUMNS))
+    print_listing(consumers, output, noun, ("vhost", "queue", *CONSUMER_COLUMNS))
     note_unreachable_nodes(listing, "consumers")
 
 

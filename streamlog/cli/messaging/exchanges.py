@@ -43,12 +43,12 @@ async def list_exchanges(
     Every virtual host has those that begin with 'amq.'. It also has the nameless default exchange,
     which sends a message to the queue that its routing key names.
     """
-    found = await admin.list_exchanges(vhost=vhost)
-    delayed = ["delayed"] * any(
-        each.type == DELAYED_EXCHANGE_TYPE or each.delayed for each in found
+    exchanges = await admin.list_exchanges(vhost=vhost)
+    delayed_columns = ["delayed"] * any(
+        exchange.type == DELAYED_EXCHANGE_TYPE or exchange.delayed for exchange in exchanges
     )
-    columns = ("vhost", "name", "type", "bindings", *delayed, "flags", "arguments")
-    print_listing(found, output, "exchanges", columns)
+    columns = ("vhost", "name", "type", "bindings", *delayed_columns, "flags", "arguments")
+    print_listing(exchanges, output, "exchanges", columns)
 
 
 async def create_exchange(
@@ -77,7 +77,7 @@ async def create_exchange(
     type x-delayed-message needs the argument x-delayed-type.
     """
     parsed_arguments = parse_amqp_arguments(arguments, ("alternate-exchange", "x-delayed-type"))
-    created = await admin.declare_exchange(
+    was_created = await admin.declare_exchange(
         name,
         exchange_type,
         vhost=vhost,
@@ -87,7 +87,7 @@ async def create_exchange(
         arguments=parsed_arguments,
     )
     print_declaration_result(
-        f"the {exchange_type} exchange {name!r} in {vhost!r}", output, created=created
+        f"the {exchange_type} exchange {name!r} in {vhost!r}", output, created=was_created
     )
 
 
@@ -107,18 +107,26 @@ async def delete_exchange(
 
     Its queues stay. A delayed exchange loses the messages that are not due yet.
     """
-    found = await find_exchange_or_queue(EXCHANGE, admin.list_exchanges, vhost, name)
-    what = f"the exchange {name!r} in {vhost!r} with {format_count(found.bindings, 'binding')}"
-    if found.type == DELAYED_EXCHANGE_TYPE:
-        what += f" and {format_total_count([found.delayed], 'delayed message')}"
+    exchange = await find_exchange_or_queue(EXCHANGE, admin.list_exchanges, vhost, name)
+    description = (
+        f"the exchange {name!r} in {vhost!r} with {format_count(exchange.bindings, 'binding')}"
+    )
+    if exchange.type == DELAYED_EXCHANGE_TYPE:
+        description += f" and {format_total_count([exchange.delayed], 'delayed message')}"
     queues = await admin.list_messaging_queues(vhost=vhost)
-    if users := [repr(e.name) for e in queues if e.arguments.get("x-dead-letter-exchange") == name]:
-        what += f" (without it, the dead letters of {join_first_few(users)} are dropped)"
-    action = f"delete {what}"
+    if dependent_queues := [
+        repr(queue.name)
+        for queue in queues
+        if queue.arguments.get("x-dead-letter-exchange") == name
+    ]:
+        description += (
+            f" (without it, the dead letters of {join_first_few(dependent_queues)} are dropped)"
+        )
+    action = f"delete {description}"
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
-    deleted = await admin.delete_exchange(name, vhost=vhost, if_unused=if_unused)
-    print_result(f"deleted {what}", {"deleted": deleted}, output)
+    was_deleted = await admin.delete_exchange(name, vhost=vhost, if_unused=if_unused)
+    print_result(f"deleted {description}", {"deleted": was_deleted}, output)
 
 
 COMMANDS = CommandGroup(

@@ -55,39 +55,45 @@ _FLAG_FIELDS: Final = (
 )
 
 
-def parse_amqp_arguments(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str, Any]:
-    """Parse the NAME=VALUE pairs of `--argument`. If `known` is not empty, refuse all other names."""
+def parse_amqp_arguments(
+    argument_texts: list[str] | None, allowed_names: Sequence[str] = ()
+) -> dict[str, Any]:
+    """Parse the NAME=VALUE pairs of `--argument`. If `allowed_names` is not empty, refuse all other names."""
     arguments: dict[str, Any] = {}
-    for pair in pairs or ():
-        name, equals, text = pair.partition("=")
+    for argument_text in argument_texts or ():
+        name, equals, value_text = argument_text.partition("=")
         if not (name and equals) or name in arguments:
-            why = f"--argument is {pair!r}; give NAME=VALUE, and each name only once"
-            raise CommandFailed(why, EXIT_USAGE)
-        if known and name not in known:
-            why = f"the argument {name!r} would have no effect; use {', '.join(known)}"
-            raise CommandFailed(why, EXIT_USAGE)
+            error_message = (
+                f"--argument is {argument_text!r}; give NAME=VALUE, and each name only once"
+            )
+            raise CommandFailed(error_message, EXIT_USAGE)
+        if allowed_names and name not in allowed_names:
+            error_message = (
+                f"the argument {name!r} would have no effect; use {', '.join(allowed_names)}"
+            )
+            raise CommandFailed(error_message, EXIT_USAGE)
         try:
-            arguments[name] = json.loads(text, parse_constant=str)
+            arguments[name] = json.loads(value_text, parse_constant=str)
         except (ValueError, RecursionError):
-            arguments[name] = text
+            arguments[name] = value_text
     return arguments
 
 
 async def find_exchange_or_queue(
-    kind: str, listing: Callable[..., Awaitable[list[NamedT]]], vhost: str, name: str
+    kind: str, list_entities: Callable[..., Awaitable[list[NamedT]]], vhost: str, name: str
 ) -> NamedT:
     """Look up an exchange or a queue by its name in a virtual host.
 
     If there is none, raise CommandFailed, which suggests a similar name or another virtual host.
     """
-    for each in await listing(vhost=vhost, name=name):
-        return each
-    others = await listing()
+    for match in await list_entities(vhost=vhost, name=name):
+        return match
+    all_entities = await list_entities()
     advice = unknown_name_hint(
-        f"messaging {kind}", name, [each.name for each in others if each.vhost == vhost]
+        f"messaging {kind}", name, [entity.name for entity in all_entities if entity.vhost == vhost]
     )
-    if elsewhere := [repr(each.vhost) for each in others if each.name == name]:
-        advice = f"it exists in {join_first_few(elsewhere)}, so give --vhost"
+    if other_vhosts := [repr(entity.vhost) for entity in all_entities if entity.name == name]:
+        advice = f"it exists in {join_first_few(other_vhosts)}, so give --vhost"
     raise CommandFailed(
         f"the virtual host {vhost!r} has no {kind} {name!r} that you may see; {advice}"
     )
@@ -106,8 +112,11 @@ def description_to_row(description: Any) -> dict[str, Any]:
         ]
         row["flags"] = Cell(flags, flags or None)
     if "arguments" in row:
-        pairs = [f"{n}={json.dumps(v, ensure_ascii=False)}" for n, v in row["arguments"].items()]
-        row["arguments"] = Cell(row["arguments"], " ".join(pairs) or None)
+        argument_texts = [
+            f"{name}={json.dumps(value, ensure_ascii=False)}"
+            for name, value in row["arguments"].items()
+        ]
+        row["arguments"] = Cell(row["arguments"], " ".join(argument_texts) or None)
     if "problems" in row:
         row["problems"] = Cell(row["problems"], "; ".join(row["problems"].values()) or None)
     return {name: Cell("", None) if value == "" else value for name, value in row.items()}
@@ -120,14 +129,14 @@ def print_listing(
 
     The table has a `problems` column only if one of the objects has a problem.
     """
-    problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
+    problems = ["problems"] * any(getattr(description, "problems", None) for description in found)
     rows = list(map(description_to_row, found))
     print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
 
 
 def format_total_count(counts: Sequence[int | None], noun: str) -> str:
     """Format the sum of `counts`, such as "at least 3 messages". None stands for an unknown count."""
-    total = sum(each or 0 for each in counts)
+    total = sum(count or 0 for count in counts)
     if None not in counts:
         return format_count(total, noun)
     return f"at least {format_count(total, noun)}" if total else f"an unknown number of {noun}s"
@@ -155,8 +164,8 @@ def print_declaration_result(
     `owners` holds the object's owner before and after the command, to report a change of owner.
     """
     if not created and len(set(owners)) == 2:
-        old, new = (repr(each) if each else "the anonymous user" for each in owners)
-        text = f"{what} already exists, and its owner is now {new} instead of {old}"
+        old_owner, new_owner = (repr(owner) if owner else "the anonymous user" for owner in owners)
+        text = f"{what} already exists, and its owner is now {new_owner} instead of {old_owner}"
         print_result(
             text, {"created": False, "previous_owner": owners[0], "owner": owners[1]}, output
         )

@@ -47,8 +47,8 @@ async def list_queues(
     admin: Admin, vhost: VhostFilterOption = None, output: OutputOption = OutputFormat.TABLE
 ) -> None:
     """List the queues with their messages and consumers."""
-    found = await admin.list_messaging_queues(vhost=vhost)
-    print_listing(found, output, "queues", (*_COLUMNS, "arguments"))
+    queues = await admin.list_messaging_queues(vhost=vhost)
+    print_listing(queues, output, "queues", (*_COLUMNS, "arguments"))
 
 
 async def describe_queue(
@@ -61,20 +61,24 @@ async def describe_queue(
     row = description_to_row(
         queue := await find_exchange_or_queue(QUEUE, admin.list_messaging_queues, vhost, name)
     )
-    bound = list(
+    binding_rows = list(
         map(description_to_row, await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name))
     )
     listing = await admin.list_consumers(vhost=vhost, queue=name)
-    consumers = list(map(description_to_row, listing.items))
-    parts = [
+    consumer_rows = list(map(description_to_row, listing.items))
+    sections = [
         format_table([row], _COLUMNS),
         format_table([row], ("node_id", "topic", "owner", "exclusive_to", "arguments")),
-        format_table(bound, ("source", "key", "arguments")) if bound else "it has no bindings",
-        *([format_table(consumers, CONSUMER_COLUMNS)] if consumers else []),
-        *(f"problem: {each}" for each in queue.problems.values()),
+        format_table(binding_rows, ("source", "key", "arguments"))
+        if binding_rows
+        else "it has no bindings",
+        *([format_table(consumer_rows, CONSUMER_COLUMNS)] if consumer_rows else []),
+        *(f"problem: {problem}" for problem in queue.problems.values()),
     ]
     print_result(
-        "\n\n".join(parts), {"queue": row, "bindings": bound, "consumers": consumers}, output
+        "\n\n".join(sections),
+        {"queue": row, "bindings": binding_rows, "consumers": consumer_rows},
+        output,
     )
     note_unreachable_nodes(listing, "consumers")
 
@@ -97,17 +101,17 @@ async def create_queue(
     An application that declares the queue must give the same ones, or it gets the error 406.
     """
     parsed_arguments = parse_amqp_arguments(arguments, list(QueueOptions().by_argument_name()))
-    before = await admin.list_messaging_queues(vhost=vhost, name=name)
-    created = await admin.declare_messaging_queue(
+    queues_before = await admin.list_messaging_queues(vhost=vhost, name=name)
+    was_created = await admin.declare_messaging_queue(
         name, vhost=vhost, durable=durable, auto_delete=auto_delete, arguments=parsed_arguments
     )
-    after = await admin.list_messaging_queues(vhost=vhost, name=name)
-    owners = [each.owner for each in before + after]
+    queues_after = await admin.list_messaging_queues(vhost=vhost, name=name)
+    owners = [queue.owner for queue in queues_before + queues_after]
     print_declaration_result(
-        f"the queue {name!r} in {vhost!r}", output, created=created, owners=owners
+        f"the queue {name!r} in {vhost!r}", output, created=was_created, owners=owners
     )
-    for each in after:
-        if problem := each.problems.get("missing_exchange"):
+    for queue in queues_after:
+        if problem := queue.problems.get("missing_exchange"):
             print_note(f"{problem}, so dead letters are dropped until you create it")
 
 

@@ -36,11 +36,11 @@ async def list_vhosts(admin: Admin, output: OutputOption = OutputFormat.TABLE) -
     """
     rows = [
         {
-            **description_to_row(each),
-            "topic_prefix": stored_name(each.name, ""),
-            "exchange_prefix": exchange_resource(each.name, ""),
+            **description_to_row(vhost),
+            "topic_prefix": stored_name(vhost.name, ""),
+            "exchange_prefix": exchange_resource(vhost.name, ""),
         }
-        for each in await admin.list_virtual_hosts()
+        for vhost in await admin.list_virtual_hosts()
     ]
     print_rows(rows, output, none="")
 
@@ -70,28 +70,32 @@ async def delete_vhost(
 
     Its queues lose their messages, and its connections are closed.
     """
-    known = {each.name: each for each in await admin.list_virtual_hosts()}
-    if (found := known.get(name)) is None:
-        advice = unknown_name_hint("messaging vhost", name, list(known))
+    vhosts_by_name = {vhost.name: vhost for vhost in await admin.list_virtual_hosts()}
+    if (vhost := vhosts_by_name.get(name)) is None:
+        advice = unknown_name_hint("messaging vhost", name, list(vhosts_by_name))
         raise CommandFailed(f"there is no virtual host {name!r}; {advice}")
-    contents = f"{format_count(found.exchanges, 'exchange')}, {format_count(found.queues, 'queue')}"
-    what = (
-        f"the virtual host {name!r} with {contents} and {await _message_count_text(admin, found)}"
+    contents = f"{format_count(vhost.exchanges, 'exchange')}, {format_count(vhost.queues, 'queue')}"
+    description = (
+        f"the virtual host {name!r} with {contents} and {await _message_count_text(admin, vhost)}"
     )
-    action = f"delete {what}"
+    action = f"delete {description}"
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
-    print_result(f"deleted {what}", {"deleted": await admin.delete_virtual_host(name)}, output)
+    print_result(
+        f"deleted {description}", {"deleted": await admin.delete_virtual_host(name)}, output
+    )
 
 
 async def _message_count_text(admin: Admin, vhost: VirtualHost) -> str:
     """Return a phrase that counts a virtual host's ready, unacknowledged and delayed messages."""
     queues = await admin.list_messaging_queues(vhost=vhost.name)
     exchanges = [
-        e for e in await admin.list_exchanges(vhost=vhost.name) if e.name not in BUILT_IN_EXCHANGES
+        exchange
+        for exchange in await admin.list_exchanges(vhost=vhost.name)
+        if exchange.name not in BUILT_IN_EXCHANGES
     ]
-    counts = [count for each in queues for count in (each.ready, each.unacknowledged)]
-    counts += [each.delayed for each in exchanges]
+    counts = [count for queue in queues for count in (queue.ready, queue.unacknowledged)]
+    counts += [exchange.delayed for exchange in exchanges]
     if len(queues) < vhost.queues or len(exchanges) < vhost.exchanges:
         counts.append(None)  # The user may not describe all of them.
     return format_total_count(counts, "message")

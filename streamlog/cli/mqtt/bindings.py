@@ -55,11 +55,11 @@ async def create_binding(
     In both directions, a record's key is the MQTT topic with its slashes and dots exchanged. The topic
     sensors/d1 has the key sensors.d1. The binding works only while you keep your permissions.
     """
-    what = _binding_text(topic_filter, to_topic, from_topic)
-    created = await admin.bind_mqtt(
+    description = _binding_text(topic_filter, to_topic, from_topic)
+    was_created = await admin.bind_mqtt(
         topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
     )
-    print_declaration_result(f"the {what}", output, created=created)
+    print_declaration_result(f"the {description}", output, created=was_created)
     if from_topic:
         print_note(
             "write record keys with dots: the key commands.d1 goes to the MQTT topic commands/d1"
@@ -69,8 +69,10 @@ async def create_binding(
             "* is an ordinary character in MQTT; + matches one level, and # matches all the rest"
         )
     topic = to_topic or from_topic
-    found = await admin.list_mqtt_bindings(vhost=vhost)
-    if topic in {each.to_topic for each in found} & {each.from_topic for each in found}:
+    bindings = await admin.list_mqtt_bindings(vhost=vhost)
+    if topic in {binding.to_topic for binding in bindings} & {
+        binding.from_topic for binding in bindings
+    }:
         print_note(
             f"{topic} is bound in both directions, so subscribers get its MQTT messages twice"
         )
@@ -88,14 +90,14 @@ async def delete_binding(
 
     Give the arguments with which it was created. The topic keeps its records.
     """
-    what = _binding_text(topic_filter, to_topic, from_topic)
+    description = _binding_text(topic_filter, to_topic, from_topic)
     if not await admin.unbind_mqtt(
         topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
     ):
         raise CommandFailed(
-            f"the virtual host {vhost!r} has no {what}; 'streamlog mqtt bindings' lists them"
+            f"the virtual host {vhost!r} has no {description}; 'streamlog mqtt bindings' lists them"
         )
-    print_result(f"deleted the {what}", {"deleted": True}, output)
+    print_result(f"deleted the {description}", {"deleted": True}, output)
 
 
 async def list_bindings(

@@ -35,9 +35,11 @@ async def list_retained(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List retained messages with their first bytes."""
-    found = await admin.list_retained_messages(topic_filter, vhost=vhost, payload_bytes=48)
+    retained_messages = await admin.list_retained_messages(
+        topic_filter, vhost=vhost, payload_bytes=48
+    )
     print_rows(
-        list(map(_retained_row, found)),
+        list(map(_retained_row, retained_messages)),
         output,
         none=_no_match_text(topic_filter),
         columns=(*_COLUMNS, "payload"),
@@ -55,9 +57,13 @@ async def describe_retained(
         raise CommandFailed(
             f"{topic!r} is a filter; use 'streamlog mqtt retained list'", EXIT_USAGE
         )
-    if not (found := await admin.list_retained_messages(topic, vhost=vhost, payload_bytes=1 << 20)):
+    if not (
+        retained_messages := await admin.list_retained_messages(
+            topic, vhost=vhost, payload_bytes=1 << 20
+        )
+    ):
         raise CommandFailed(_no_match_text(topic))
-    row = _retained_row(found[0])
+    row = _retained_row(retained_messages[0])
     print_result(f"{format_table([row], _COLUMNS)}\n\n{row['payload']}", row, output)
 
 

@@ -59,10 +59,10 @@ async def list_sessions(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the sessions of connected and offline clients."""
-    found = await admin.list_mqtt_sessions(vhost=vhost, user=owner, only_full=full)
-    none = f"there are no {'such ' if vhost or owner or full else ''}MQTT sessions"
+    sessions = await admin.list_mqtt_sessions(vhost=vhost, user=owner, only_full=full)
+    empty_text = f"there are no {'such ' if vhost or owner or full else ''}MQTT sessions"
     columns = (*_COLUMNS, "subscriptions", "expires_at_ms")
-    print_rows(list(map(_session_table_row, found)), output, none=none, columns=columns)
+    print_rows(list(map(_session_table_row, sessions)), output, none=empty_text, columns=columns)
 
 
 async def describe_session(
@@ -102,19 +102,24 @@ async def delete_session(
         raise CommandFailed(
             f"{client_id!r} is a shared subscription; it ends with its last session"
         )
-    what = f"the session {client_id!r} with {format_count(session.waiting + session.in_flight, 'message')}"
-    if await confirm_or_preview(f"delete {what}", target, output, dry_run=dry_run, yes=yes):
-        deleted = await admin.delete_mqtt_session(client_id, user=session.user, vhost=vhost)
+    description = f"the session {client_id!r} with {format_count(session.waiting + session.in_flight, 'message')}"
+    if await confirm_or_preview(f"delete {description}", target, output, dry_run=dry_run, yes=yes):
+        was_deleted = await admin.delete_mqtt_session(client_id, user=session.user, vhost=vhost)
         print_result(
-            f"deleted {what}" if deleted else "the session had ended", {"deleted": deleted}, output
+            f"deleted {description}" if was_deleted else "the session had ended",
+            {"deleted": was_deleted},
+            output,
         )
 
 
 async def _find_session(admin: Admin, vhost: str, owner: str | None, client_id: str) -> MqttSession:
-    found = await admin.list_mqtt_sessions(vhost=vhost, client_id=client_id)
-    if len(matching := [each for each in found if owner in (None, each.user)]) == 1:
-        return matching[0]
-    if users := [repr(each.user) for each in found]:
+    sessions = await admin.list_mqtt_sessions(vhost=vhost, client_id=client_id)
+    if (
+        len(matching_sessions := [session for session in sessions if owner in (None, session.user)])
+        == 1
+    ):
+        return matching_sessions[0]
+    if users := [repr(session.user) for session in sessions]:
         raise CommandFailed(
             f"the client id {client_id!r} is used by {join_first_few(users)}; name one user with --owner"
         )

@@ -49,36 +49,38 @@ def show_settings(
     start.
     """
     del data_dir, log_format, log_level
-    resolved = resolve_settings(settings_from_options(settings), os.environ, config)
+    resolved_settings = resolve_settings(settings_from_options(settings), os.environ, config)
     for note in unknown_variable_notes(os.environ):
         typer.echo(f"note: {note}", err=True)
-    chosen = [
-        each for each in resolved.settings.values() if each.differs_from_default or not changed
+    shown_settings = [
+        setting
+        for setting in resolved_settings.settings.values()
+        if setting.differs_from_default or not changed
     ]
     if output is OutputFormat.JSON:
         print_json(
             [
                 {
-                    "setting": each.key,
-                    "value": redact_urls(each.value),
-                    "default": each.default,
-                    "live": NODE_SETTINGS[each.key].live,
-                    "origin": {"kind": each.origin.kind, "name": each.origin.name or None},
+                    "setting": setting.key,
+                    "value": redact_urls(setting.value),
+                    "default": setting.default,
+                    "live": NODE_SETTINGS[setting.key].live,
+                    "origin": {"kind": setting.origin.kind, "name": setting.origin.name or None},
                 }
-                for each in chosen
+                for setting in shown_settings
             ]
         )
         return
     print_rows(
         [
             {
-                "setting": each.key,
-                "value": format_for_display(NODE_SETTINGS, each.key, redact_urls(each.value))
+                "setting": setting.key,
+                "value": format_for_display(NODE_SETTINGS, setting.key, redact_urls(setting.value))
                 or '""',
-                "change": "live" if NODE_SETTINGS[each.key].live else "restart",
-                "from": str(each.origin),
+                "change": "live" if NODE_SETTINGS[setting.key].live else "restart",
+                "from": str(setting.origin),
             }
-            for each in chosen
+            for setting in shown_settings
         ],
         output,
         none="every setting is at its default",
@@ -98,18 +100,20 @@ def check_config_file(
     node's working directory. Options and environment variables apply as they do for 'streamlog
     server'.
     """
-    found, notes, count = check_settings(settings_from_options(settings), os.environ, file)
+    problems, notes, setting_count = check_settings(
+        settings_from_options(settings), os.environ, file
+    )
     for note in notes:
         typer.echo(f"note: {note}", err=True)
     if output is OutputFormat.JSON:
-        print_json({"file": str(file), "problems": found})
+        print_json({"file": str(file), "problems": problems})
     else:
-        for problem in found:
+        for problem in problems:
             typer.echo(problem)
-    if found:
-        raise CommandFailed(f"{file}: {format_count(len(found), 'problem')}")
+    if problems:
+        raise CommandFailed(f"{file}: {format_count(len(problems), 'problem')}")
     if output is OutputFormat.TABLE:
-        typer.echo(f"{file}: {format_count(count, 'setting')}, nothing wrong")
+        typer.echo(f"{file}: {format_count(setting_count, 'setting')}, nothing wrong")
 
 
 CONFIG = CommandGroup(

@@ -108,37 +108,47 @@ def run_dev_cluster(
 
     The command also serves the console and the REST API of the schema registry.
     """
-    chosen = chosen_protocols(protocols or ())
+    extra_protocols = chosen_protocols(protocols or ())
     if data_dir is not None:
         directory = data_dir.resolve()
-        count = nodes_to_start(directory, nodes, print_note) or NODES_DEFAULT
+        node_count = nodes_to_start(directory, nodes, print_note) or NODES_DEFAULT
         _run_until_stopped(
-            count, directory, port, chosen, secure=should_start_secure(directory, requested=secure)
+            node_count,
+            directory,
+            port,
+            extra_protocols,
+            secure=should_start_secure(directory, requested=secure),
         )
         return
-    with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary:
-        _run_until_stopped(nodes or NODES_DEFAULT, Path(temporary), port, chosen, secure=secure)
+    with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary_directory:
+        _run_until_stopped(
+            nodes or NODES_DEFAULT, Path(temporary_directory), port, extra_protocols, secure=secure
+        )
 
 
 def _run_until_stopped(
-    nodes: int, directory: Path, port: int, protocols: list[str], *, secure: bool
+    node_count: int, directory: Path, port: int, protocols: list[str], *, secure: bool
 ) -> None:
     from streamlog.adapters import process
 
-    ports = range(port, port + nodes)
+    ports = range(port, port + node_count)
     # A second cluster, which needs --port, must not take the port that the first one expects.
-    wanted = first_ports(nodes, None if port == FIRST_PORT_DEFAULT else port + 3 * nodes + 2)
+    first_ports_by_protocol = first_ports(
+        node_count, None if port == FIRST_PORT_DEFAULT else port + 3 * node_count + 2
+    )
     pubsub_port = (
-        pubsub.DEFAULT_PORT if port == FIRST_PORT_DEFAULT else max(wanted.values()) + nodes
+        pubsub.DEFAULT_PORT
+        if port == FIRST_PORT_DEFAULT
+        else max(first_ports_by_protocol.values()) + node_count
     )
     cluster = LocalCluster(
         directory,
-        nodes,
+        node_count,
         ports,
         secure=secure,
         kafka=True,
         protocols=[name for name in protocols if name != PUBSUB],
-        first_ports=wanted,
+        first_ports=first_ports_by_protocol,
         defaults=KAFKA_LIKE_DEFAULTS,
     )
     warnings = KafkaClientWarningReader(map(cluster.log_of, cluster.addresses))
@@ -159,24 +169,26 @@ def _run_until_stopped(
         if stops_at_hangup := secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
             process.on_reload_signal(stop.set)  # Remove the profile when the terminal closes.
         profile = None
-        starting = asyncio.ensure_future(start())
-        stopping = asyncio.ensure_future(stop.wait())
+        start_task = asyncio.ensure_future(start())
+        stop_task = asyncio.ensure_future(stop.wait())
         try:
-            first = asyncio.FIRST_COMPLETED
-            await asyncio.wait([starting, stopping], return_when=first, timeout=SLOW_START_S)
-            if not starting.done() and not stopping.done():
+            first_completed = asyncio.FIRST_COMPLETED
+            await asyncio.wait(
+                [start_task, stop_task], return_when=first_completed, timeout=SLOW_START_S
+            )
+            if not start_task.done() and not stop_task.done():
                 typer.echo(
                     f"waiting for the nodes; their logs are in {directory}/node-*.log", err=True
                 )
-                await asyncio.wait([starting, stopping], return_when=first)
-            if starting.done():
-                starting.result()
+                await asyncio.wait([start_task, stop_task], return_when=first_completed)
+            if start_task.done():
+                start_task.result()
                 remove_dev_profiles(cluster)
                 profile = add_dev_profile(cluster) if secure else None
                 async with AsyncExitStack() as stack:
                     lines = [
-                        await serve_console(cluster, port + 3 * nodes, stack),
-                        await serve_registry(cluster, port + 3 * nodes + 1, stack),
+                        await serve_console(cluster, port + 3 * node_count, stack),
+                        await serve_registry(cluster, port + 3 * node_count + 1, stack),
                     ]
                     if PUBSUB in protocols:
                         lines.append(await serve_pubsub(cluster, pubsub_port, stack))
@@ -188,9 +200,9 @@ def _run_until_stopped(
         finally:
             if profile:
                 remove_dev_profiles(cluster)
-            for waiter in (starting, stopping):
+            for waiter in (start_task, stop_task):
                 waiter.cancel()
-            await asyncio.wait([starting, stopping])
+            await asyncio.wait([start_task, stop_task])
             await cluster.stop()
 
     process.run_event_loop(main)
@@ -198,32 +210,32 @@ def _run_until_stopped(
 
 async def serve_console(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the web console until `stack` closes. Return the start-up line with its URL."""
-    if lacking := install_hint_if_missing(*CONSOLE_EXTRA):
-        return f"No console, because {lacking}"
+    if install_hint := install_hint_if_missing(*CONSOLE_EXTRA):
+        return f"No console, because {install_hint}"
     url = await _start_server(serving_console, cluster, port, stack)
-    login = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
-    return f"Console: {url}{login}"
+    login_note = f"  (log in as {ADMIN}; the password's file is below)" if cluster.secure else ""
+    return f"Console: {url}{login_note}"
 
 
 async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve the registry's REST API until `stack` closes. Return the start-up line with its URL."""
-    if lacking := install_hint_if_missing(
+    if install_hint := install_hint_if_missing(
         REGISTRY_EXTRA, "fastavro"
     ):  # The nodes need the parsers.
-        return f"No schema registry, because {lacking}"
+        return f"No schema registry, because {install_hint}"
     url = await _start_server(serving_registry, cluster, port, stack)
-    taken = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
-    login = f"  (log in as {ADMIN})" if cluster.secure else ""
-    return f"Schema registry: schema.registry.url={url}{taken}{login}"
+    port_taken_note = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
+    login_note = f"  (log in as {ADMIN})" if cluster.secure else ""
+    return f"Schema registry: schema.registry.url={url}{port_taken_note}{login_note}"
 
 
 async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
     """Serve Google Pub/Sub until `stack` closes. Return the start-up lines that say how to connect."""
     try:
         pubsub.require_pubsub_extra()
-    except CommandFailed as lacking:
-        return f"No Google Pub/Sub, because {lacking}"
-    if any(f"{HOST}:{port}" in each.values() for each in cluster.listeners.values()):
+    except CommandFailed as missing_extra_error:
+        return f"No Google Pub/Sub, because {missing_extra_error}"
+    if any(f"{HOST}:{port}" in addresses.values() for addresses in cluster.listeners.values()):
         port = FALLBACK_PUBSUB_PORT
     certs = cluster.certs / "node-1"
     tls = (certs / "server.crt", certs / "server.key") if cluster.secure else None
@@ -240,7 +252,7 @@ async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) 
 
 
 async def _start_server(
-    serving: Callable[[HttpEndpoint, str, Security], AbstractAsyncContextManager[str]],
+    server_factory: Callable[[HttpEndpoint, str, Security], AbstractAsyncContextManager[str]],
     cluster: LocalCluster,
     port: int,
     stack: AsyncExitStack,
@@ -252,7 +264,7 @@ async def _start_server(
     """
 
     async def serve(port: int) -> str:
-        server = serving(HttpEndpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
+        server = server_factory(HttpEndpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
         return await stack.enter_async_context(server)
 
     try:
@@ -300,10 +312,10 @@ async def monitor_nodes(
     cluster: LocalCluster, stop: asyncio.Event, warnings: KafkaClientWarningReader
 ) -> None:
     """Print the nodes' warnings and exits until `stop` is set. Raises CommandFailed if all nodes exit."""
-    watched = list(cluster.addresses)
-    while watched and not stop.is_set():
-        for node in [node for node in watched if cluster.exit_code(node) is not None]:
-            watched.remove(node)
+    running_nodes = list(cluster.addresses)
+    while running_nodes and not stop.is_set():
+        for node in [node for node in running_nodes if cluster.exit_code(node) is not None]:
+            running_nodes.remove(node)
             typer.echo(cluster.how_it_ended(node), err=True)
         with suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), WATCH_PAUSE_SECONDS)

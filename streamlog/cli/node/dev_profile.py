@@ -28,9 +28,11 @@ def add_dev_profile(cluster: LocalCluster) -> str | None:
     name = PROFILE_PREFIX + cluster.addresses[1].rpartition(":")[2]
     try:
         path = profiles.profiles_file(os.environ)
-        known = profiles.load_profiles(path)
-        added = known.with_profile(name, cluster.bootstrap, use=False, security=cluster.admin_login)
-        profiles.save_profiles(path, replace(added, current=known.current))
+        saved_profiles = profiles.load_profiles(path)
+        updated_profiles = saved_profiles.with_profile(
+            name, cluster.bootstrap, use=False, security=cluster.admin_login
+        )
+        profiles.save_profiles(path, replace(updated_profiles, current=saved_profiles.current))
     except CommandFailed as failure:
         typer.echo(
             "note: the profile could not be saved, so commands also need the exported "
@@ -49,9 +51,9 @@ def remove_dev_profiles(cluster: LocalCluster) -> None:
     addresses = set(cluster.addresses.values())
     with suppress(CommandFailed):
         path = profiles.profiles_file(os.environ)
-        rest = known = profiles.load_profiles(path)
-        for name, bootstrap in known.bootstraps.items():
+        remaining_profiles = saved_profiles = profiles.load_profiles(path)
+        for name, bootstrap in saved_profiles.bootstraps.items():
             if name.startswith(PROFILE_PREFIX) and addresses & set(bootstrap.split(",")):
-                rest = rest.without_profile(name)
-        if rest != known:
-            profiles.save_profiles(path, rest)
+                remaining_profiles = remaining_profiles.without_profile(name)
+        if remaining_profiles != saved_profiles:
+            profiles.save_profiles(path, remaining_profiles)

@@ -39,10 +39,11 @@ def chosen_protocols(options: Iterable[str]) -> list[str]:
 
 def _unknown_protocol_advice(name: str) -> str:
     if protocol := PROTOCOLS.get(name):
-        websocket = f" WebSocket comes with {protocol.api.name}." if protocol.websocket else ""
-        return websocket + (" For TLS, add --secure." if protocol.has_tls else "")
+        websocket_note = f" WebSocket comes with {protocol.api.name}." if protocol.websocket else ""
+        return websocket_note + (" For TLS, add --secure." if protocol.has_tls else "")
     return "".join(
-        f" Did you mean {each}?" for each in get_close_matches(name, _KNOWN_PROTOCOLS, n=1)
+        f" Did you mean {close_match}?"
+        for close_match in get_close_matches(name, _KNOWN_PROTOCOLS, n=1)
     )
 
 
@@ -65,10 +66,10 @@ def listener_startup_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
     for name, addresses in cluster.listeners.items():
         protocol = PROTOCOLS[name]
         port = port_of(addresses[1])
-        clients = protocol.api.clients_label + (" on WebSocket" if protocol.websocket else "")
-        yield f"{clients}: {' '.join(cluster.urls(name).values())}"
-        if (wanted := cluster.first_ports.get(name, port)) != port:
-            yield f"  (port {wanted} is not available)"
+        clients_label = protocol.api.clients_label + (" on WebSocket" if protocol.websocket else "")
+        yield f"{clients_label}: {' '.join(cluster.urls(name).values())}"
+        if (requested_port := cluster.first_ports.get(name, port)) != port:
+            yield f"  (port {requested_port} is not available)"
         if cluster.secure:
             login = "with an API key" if name == SERVICEBUS else f"as {ADMIN}"
             yield f"  log in {login}, and trust the CA {shlex.quote(str(cluster.ca_file))}"

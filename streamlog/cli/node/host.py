@@ -73,30 +73,37 @@ def run_supervised_nodes(
     from streamlog.node.process.supervisor import NodeSupervisor, SupervisedNode
 
     if invocation.file and (not invocation.file.is_file() or invocation.file == Path("/dev/stdin")):
-        why = "each of several processes reads the configuration"
-        raise CommandFailed(f"{invocation.file} must be a regular file, because {why}", EXIT_USAGE)
+        reason = "each of several processes reads the configuration"
+        raise CommandFailed(
+            f"{invocation.file} must be a regular file, because {reason}", EXIT_USAGE
+        )
     if problems := file_problems_of_additional_nodes(nodes):
         raise CommandFailed(problems[0], EXIT_USAGE)
     command = _common_command_line(invocation, nodes)
     children = []
     for index, node in enumerate(nodes):
         directory = node_data_directory(invocation.data_directory, index, node.node_id)
-        own = [*command, f"--process-index={index}", f"--data-dir={directory}"]
+        node_command = [*command, f"--process-index={index}", f"--data-dir={directory}"]
         children.append(
             SupervisedNode(
-                node.node_id, own, directory, index > 0 and not has_node_identity(directory)
+                node.node_id,
+                node_command,
+                directory,
+                index > 0 and not has_node_identity(directory),
             )
         )
 
     def reload(supervisor: NodeSupervisor) -> None:
         try:
-            now = invocation.read_config()
+            reloaded_config = invocation.read_config()
         except CommandFailed:
-            now = host  # The nodes log the error, and still reload their certificates.
-        if changed := [key for key in _HOST_WIDE_SETTINGS if now[key] != host[key]]:
-            texts = {key: NODE_SETTINGS[key].format(now[key]) for key in changed}
+            reloaded_config = host  # The nodes log the error, and still reload their certificates.
+        if changed_keys := [
+            key for key in _HOST_WIDE_SETTINGS if reloaded_config[key] != host[key]
+        ]:
+            texts = {key: NODE_SETTINGS[key].format(reloaded_config[key]) for key in changed_keys}
             _LOG.warning("settings_need_restart", extra={"settings": texts})
-        supervisor.reload(now.shutdown_handover_ms)
+        supervisor.reload(reloaded_config.shutdown_handover_ms)
 
     async def main() -> None:
         stop = process.stop_event_for_signals()

@@ -101,11 +101,11 @@ def server(
         host = invocation.read_config()
         return host if process_index is None else derive_node_configs(host)[process_index]
 
-    first = read()
-    if process_index is None and len(nodes := invocation.plan_node_configs(first)) > 1:
-        run_supervised_nodes(invocation, first, nodes)
+    initial_config = read()
+    if process_index is None and len(nodes := invocation.plan_node_configs(initial_config)) > 1:
+        run_supervised_nodes(invocation, initial_config, nodes)
     else:
-        run_node(invocation, first, read, is_supervised=process_index is not None)
+        run_node(invocation, initial_config, read, is_supervised=process_index is not None)
 
 
 def run_node(
@@ -162,8 +162,8 @@ def run_node(
         logs.close()
 
 
-def _check_option_value_allowed(option: str, value: str, allowed: tuple[str, ...]) -> None:
-    if value not in allowed:
+def _check_option_value_allowed(option: str, value: str, allowed_values: tuple[str, ...]) -> None:
+    if value not in allowed_values:
         raise CommandFailed(
-            f"{option} = {value!r} is not allowed: one of {', '.join(allowed)}", EXIT_USAGE
+            f"{option} = {value!r} is not allowed: one of {', '.join(allowed_values)}", EXIT_USAGE
         )

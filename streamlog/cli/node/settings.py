@@ -32,21 +32,21 @@ def typer_parameter_for_setting(setting: Setting[Any]) -> inspect.Parameter:
 
     The parameter's default is None, which means that the option was not given.
     """
-    shown = format_for_display(NODE_SETTINGS, setting.key, setting.format(setting.default))
+    default_text = format_for_display(NODE_SETTINGS, setting.key, setting.format(setting.default))
     option: Any = typer.Option(
         *(setting_flag(key) for key in (setting.key, FORMER_KEYS.get(setting.key)) if key),
         metavar=None if isinstance(setting, BooleanSetting) else f"<{setting.unit or 'text'}>",
         help=f"{setting.documentation} Allowed: {setting.allowed_values}."
-        + (f" Default: {shown}." if shown else "")
+        + (f" Default: {default_text}." if default_text else "")
         + f" [env var: {setting_environment_variable(setting.key)}]",
         show_default=False,
     )
-    kind: Any = bool if isinstance(setting, BooleanSetting) else str
+    value_type: Any = bool if isinstance(setting, BooleanSetting) else str
     return inspect.Parameter(
         field_name_of(setting.key),
         inspect.Parameter.KEYWORD_ONLY,
         default=None,
-        annotation=Annotated[kind | None, option],
+        annotation=Annotated[value_type | None, option],
     )
 
 
@@ -57,7 +57,7 @@ def typer_parameters_for_settings() -> list[inspect.Parameter]:
 
 def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
     """Wrap a command so that typer sees one option per setting in place of `**settings`."""
-    own = [
+    command_parameters = [
         parameter
         for parameter in inspect.signature(command, eval_str=True).parameters.values()
         if parameter.kind is not inspect.Parameter.VAR_KEYWORD
@@ -67,11 +67,17 @@ def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
         command(**values)
 
     wrapped.__doc__ = command.__doc__
-    wrapped.__signature__ = inspect.Signature([*own, *typer_parameters_for_settings()])  # type: ignore[attr-defined]
+    wrapped.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
+        [*command_parameters, *typer_parameters_for_settings()]
+    )
     return wrapped
 
 
 def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:
     """Return the node settings that were given on the command line, as {setting key: text}."""
-    found = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
-    return {key: format_setting_value(value) for key, value in found.items() if value is not None}
+    values_by_key = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
+    return {
+        key: format_setting_value(value)
+        for key, value in values_by_key.items()
+        if value is not None
+    }

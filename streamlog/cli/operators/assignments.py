@@ -63,13 +63,13 @@ def read_assignments(path: str) -> list[PartitionAssignment]:
         raise CommandFailed(
             f'{path} holds neither a list nor an object with a list "assignments"', EXIT_USAGE
         )
-    return [_assignment_from_json(each, path) for each in content]
+    return [_assignment_from_json(json_entry, path) for json_entry in content]
 
 
-def _assignment_from_json(each: object, path: str) -> PartitionAssignment:
+def _assignment_from_json(json_entry: object, path: str) -> PartitionAssignment:
     from streamlog.client import PartitionAssignment
 
-    match each:
+    match json_entry:
         case {"topic": str(topic), "partition": int(partition), "nodes": list(nodes)} if (
             type(partition) is int
             and partition >= 0
@@ -77,7 +77,7 @@ def _assignment_from_json(each: object, path: str) -> PartitionAssignment:
         ):
             return PartitionAssignment(topic, partition, tuple(nodes))
     raise CommandFailed(
-        f'{path}: {json.dumps(each)} is not {{"topic": NAME, "partition": N, "nodes": [N, ...]}}',
+        f'{path}: {json.dumps(json_entry)} is not {{"topic": NAME, "partition": N, "nodes": [N, ...]}}',
         EXIT_USAGE,
     )
 
@@ -85,25 +85,29 @@ def _assignment_from_json(each: object, path: str) -> PartitionAssignment:
 def assignments_to_json(assignments: Iterable[PartitionAssignment]) -> list[dict[str, Any]]:
     """Convert assignments to the form that `read_assignments` reads."""
     return [
-        {"topic": each.topic, "partition": each.partition, "nodes": list(each.node_ids)}
-        for each in assignments
+        {
+            "topic": assignment.topic,
+            "partition": assignment.partition,
+            "nodes": list(assignment.node_ids),
+        }
+        for assignment in assignments
     ]
 
 
 async def fetch_move_rows(
-    admin: Admin, wanted: Sequence[PartitionAssignment]
+    admin: Admin, assignments: Sequence[PartitionAssignment]
 ) -> list[dict[str, Any]]:
     """Return a row for each partition to move, with its current and new nodes. Raises ClientError."""
-    present: dict[tuple[str, int], list[int]] = {}
-    for topic in dict.fromkeys(each.topic for each in wanted):
+    nodes_by_partition: dict[tuple[str, int], list[int]] = {}
+    for topic in dict.fromkeys(assignment.topic for assignment in assignments):
         for partition in (await admin.describe_topic(topic)).partitions:
-            present[topic, partition.partition] = list(partition.replica_node_ids)
+            nodes_by_partition[topic, partition.partition] = list(partition.replica_node_ids)
     return [
         {
-            "topic": each.topic,
-            "partition": each.partition,
-            "from": present.get((each.topic, each.partition)),
-            "to": list(each.node_ids),
+            "topic": assignment.topic,
+            "partition": assignment.partition,
+            "from": nodes_by_partition.get((assignment.topic, assignment.partition)),
+            "to": list(assignment.node_ids),
         }
-        for each in wanted
+        for assignment in assignments
     ]

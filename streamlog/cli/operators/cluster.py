@@ -50,13 +50,16 @@ async def list_nodes(
     cluster = await admin.describe_cluster()
     rows = node_rows(cluster)
     if size:
-        live = [node for node in cluster.nodes if node.live]
-        answers = await asyncio.gather(
-            *(result_or_none(admin.describe_node(n.address)) for n in live)
+        live_nodes = [node for node in cluster.nodes if node.live]
+        node_reports = await asyncio.gather(
+            *(result_or_none(admin.describe_node(node.address)) for node in live_nodes)
         )
-        stored = {node.node_id: answer for node, answer in zip(live, answers, strict=True)}
+        reports_by_node = {
+            node.node_id: node_report
+            for node, node_report in zip(live_nodes, node_reports, strict=True)
+        }
         for row in rows:
-            report = stored.get(row["node"])
+            report = reports_by_node.get(row["node"])
             row["replicas"] = report and len(report.replicas)
             row["size_bytes"] = report and (total_size_bytes(report.replicas) or 0)
             row["disk_free_bytes"] = report and report.disk_free_bytes
@@ -72,15 +75,15 @@ async def list_partitions(
 ) -> None:
     """List all partitions with leaders and replicas."""
     rows = []
-    for listed in await admin.list_topics():
-        topic = await admin.describe_topic(listed.name)
+    for topic_listing in await admin.list_topics():
+        topic = await admin.describe_topic(topic_listing.name)
         rows += [
-            {"topic": topic.name, **partition_row(each), "group": each.group_id}
-            for each in topic.partitions
-            if not (leaderless and each.leader_node_id)
+            {"topic": topic.name, **partition_row(partition), "group": partition.group_id}
+            for partition in topic.partitions
+            if not (leaderless and partition.leader_node_id)
         ]
-    none = "no partitions; make a topic: streamlog topic create NAME"
-    print_rows(rows, output, none="every partition has a leader" if leaderless else none)
+    empty_text = "no partitions; make a topic: streamlog topic create NAME"
+    print_rows(rows, output, none="every partition has a leader" if leaderless else empty_text)
 
 
 def partition_row(partition: PartitionDescription) -> dict[str, Any]:
@@ -88,14 +91,14 @@ def partition_row(partition: PartitionDescription) -> dict[str, Any]:
 
     For a partition that is moving, a table also shows the nodes that will lose their replica.
     """
-    leaving = ",".join(map(str, partition.leaving_node_ids))
-    moving = f"yes, leaves {leaving}" if leaving else "yes"
+    leaving_nodes_text = ",".join(map(str, partition.leaving_node_ids))
+    moving_text = f"yes, leaves {leaving_nodes_text}" if leaving_nodes_text else "yes"
     return {
         "partition": partition.partition,
         "leader": partition.leader_node_id or None,
         "term": partition.leader_term,
         "replicas": list(partition.replica_node_ids),
-        "moving": Cell(partition.moving, moving if partition.moving else None),
+        "moving": Cell(partition.moving, moving_text if partition.moving else None),
     }
 
 

@@ -54,27 +54,29 @@ async def list_or_set_controllers(
         return
     if len(dict.fromkeys(nodes)) != len(nodes):
         raise CommandFailed("a node is named twice", EXIT_USAGE)
-    wanted = sorted(nodes)
+    controller_ids = sorted(nodes)
     with with_error_advice(
         UNKNOWN_NODE="start the node with the cluster's 'controllers' setting first",
         MAJORITY_AT_RISK="bring controllers back first",
     ):
-        await admin.set_controllers(wanted, validate_only=dry_run)
+        await admin.set_controllers(controller_ids, validate_only=dry_run)
     if wait and not dry_run:
-        look = VoterTracker(admin, wanted).poll_progress
+        poll_progress = VoterTracker(admin, controller_ids).poll_progress
         await poll_until_done(
-            look, timeout_s=timeout, afterwards="the cluster continues the change"
+            poll_progress, timeout_s=timeout, afterwards="the cluster continues the change"
         )
-    if len(wanted) % 2 == 0:
-        fewer = "one" if len(wanted) == 2 else str(len(wanted) - 1)
-        print_note(f"{len(wanted)} controllers tolerate no more failures than {fewer}")
+    if len(controller_ids) % 2 == 0:
+        smaller_count_text = "one" if len(controller_ids) == 2 else str(len(controller_ids) - 1)
+        print_note(
+            f"{len(controller_ids)} controllers tolerate no more failures than {smaller_count_text}"
+        )
     if not dry_run:
-        setting = controllers_setting(await admin.describe_cluster(), wanted)
+        setting = controllers_setting(await admin.describe_cluster(), controller_ids)
         typer.echo(f"note: {reconfigure_instructions(setting)}", err=True)
     verb = "would be" if dry_run else "are" if wait else "shall be"
     print_result(
-        f"the controllers {verb} {join_node_ids(wanted)}",
-        {"controllers": wanted, "dry_run": dry_run},
+        f"the controllers {verb} {join_node_ids(controller_ids)}",
+        {"controllers": controller_ids, "dry_run": dry_run},
         output,
     )
 

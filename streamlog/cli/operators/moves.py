@@ -71,26 +71,26 @@ async def move_partitions(
     if (not assignments) == (file is None):
         raise CommandFailed(f"give {ASSIGNMENT_SYNTAX}, or --file", EXIT_USAGE)
     if file is not None:
-        wanted = read_assignments(file)
+        new_assignments = read_assignments(file)
     else:
-        wanted = [parse_assignment(text) for text in assignments or ()]
-    if not wanted:
+        new_assignments = [parse_assignment(text) for text in assignments or ()]
+    if not new_assignments:
         raise CommandFailed("there is nothing to move", EXIT_USAGE)
-    rows = await fetch_move_rows(admin, wanted)
+    rows = await fetch_move_rows(admin, new_assignments)
     with with_error_advice(
         MAJORITY_AT_RISK="bring nodes back, or add --force after a forced recovery"
     ):
-        await admin.move_partitions(wanted, force=force, validate_only=dry_run)
-    number = format_count(len(wanted), "partition")
-    summary = f"{number} on the way; watch: streamlog partition moves"
+        await admin.move_partitions(new_assignments, force=force, validate_only=dry_run)
+    partitions_text = format_count(len(new_assignments), "partition")
+    summary = f"{partitions_text} on the way; watch: streamlog partition moves"
     if dry_run:
-        summary = f"would move {number}"
+        summary = f"would move {partitions_text}"
     elif wait:
-        await wait_for_moves(admin, wanted, timeout)
-        summary = f"moved {number}"
+        await wait_for_moves(admin, new_assignments, timeout)
+        summary = f"moved {partitions_text}"
     print_result(
         f"{format_table(rows)}\n{summary}",
-        {"assignments": assignments_to_json(wanted), "moves": rows, "dry_run": dry_run},
+        {"assignments": assignments_to_json(new_assignments), "moves": rows, "dry_run": dry_run},
         output,
     )
 
@@ -113,7 +113,7 @@ async def list_moves(
     """
 
     async def fetch_rows() -> list[dict[str, Any]]:
-        return [_move_row(each) for each in await admin.list_moves()]
+        return [_move_row(move) for move in await admin.list_moves()]
 
     def draw(rows: list[dict[str, Any]], _: float, __: int | None) -> str:
         if output is OutputFormat.JSON:
@@ -129,18 +129,18 @@ async def list_moves(
 _COLUMNS: Final = ["topic", "partition", "nodes", "leaving", "leader", "copies"]
 
 
-def _move_row(each: PartitionMove) -> dict[str, Any]:
-    known = each.progress_known
-    copies = [{"node": copy.node_id, "end": copy.end_offset} for copy in each.copies]
+def _move_row(move: PartitionMove) -> dict[str, Any]:
+    is_progress_known = move.progress_known
+    copies = [{"node": copy.node_id, "end": copy.end_offset} for copy in move.copies]
     return {
-        "topic": each.topic,
-        "partition": each.partition,
-        "nodes": list(each.node_ids),
-        "leaving": list(each.leaving_node_ids),
-        "leader": each.leader_node_id or None,
-        "start": each.start_offset if known else None,
-        "end": each.end_offset if known else None,
-        "copies": Cell(copies if known else None, move_progress_text(each)),
+        "topic": move.topic,
+        "partition": move.partition,
+        "nodes": list(move.node_ids),
+        "leaving": list(move.leaving_node_ids),
+        "leader": move.leader_node_id or None,
+        "start": move.start_offset if is_progress_known else None,
+        "end": move.end_offset if is_progress_known else None,
+        "copies": Cell(copies if is_progress_known else None, move_progress_text(move)),
     }
 
 
@@ -169,20 +169,22 @@ async def rebalance(
     alone.
     """
     yes = yes and not dry_run
-    planned = await admin.rebalance(moves_max=number, validate_only=True)
-    partitions = format_count(len(planned), "partition")
-    if not planned:
+    planned_moves = await admin.rebalance(moves_max=number, validate_only=True)
+    partitions_text = format_count(len(planned_moves), "partition")
+    if not planned_moves:
         summary = "the spread is even: nothing to move"
     else:
-        rows = await fetch_move_rows(admin, planned)
-        summary = f"would move {partitions}; --yes carries it out"
+        rows = await fetch_move_rows(admin, planned_moves)
+        summary = f"would move {partitions_text}; --yes carries it out"
         if yes:
             # Apply the plan that is shown. Another node might compute a different one.
             with with_error_advice(MAJORITY_AT_RISK="bring nodes back first"):
-                await admin.move_partitions(planned)
-            summary = f"{'moved' if wait else 'on their way:'} {partitions}"
+                await admin.move_partitions(planned_moves)
+            summary = f"{'moved' if wait else 'on their way:'} {partitions_text}"
         if output is OutputFormat.TABLE:
             typer.echo(format_table(rows))
         if yes and wait:
-            await wait_for_moves(admin, planned, timeout)
-    print_result(summary, {"assignments": assignments_to_json(planned), "carried_out": yes}, output)
+            await wait_for_moves(admin, planned_moves, timeout)
+    print_result(
+        summary, {"assignments": assignments_to_json(planned_moves), "carried_out": yes}, output
+    )

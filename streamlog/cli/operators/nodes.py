@@ -69,49 +69,49 @@ async def drain_node(
         MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; move force-recovered "
         "partitions first ('streamlog partition move --force')"
     ):
-        held = await admin.drain_node(
+        replica_count = await admin.drain_node(
             nodes.first,
             replacement_node_id=replacement,
             force=force,
             validate_only=dry_run,
             whole_host=nodes.is_host,
         )
-    waited = wait and not dry_run
-    if waited:
+    should_wait = wait and not dry_run
+    if should_wait:
         await poll_until_done(
             DrainTracker(admin, *nodes.node_ids).poll_progress,
             timeout_s=timeout,
             afterwards=WATCH_HINT,
         )
-    controller = any(each.controller for each in await _describe_selected_nodes(admin, nodes))
-    replicas = format_count(held, "replica")
+    has_controller = any(
+        description.controller for description in await _describe_selected_nodes(admin, nodes)
+    )
+    replicas_text = format_count(replica_count, "replica")
     if dry_run:
-        text = f"{nodes} would give away {replicas}"
+        text = f"{nodes} would give away {replicas_text}"
     elif not wait:
-        text = f"{nodes} gives away {replicas}; watch it: streamlog partition moves"
+        text = f"{nodes} gives away {replicas_text}; watch it: streamlog partition moves"
     elif nodes.is_host:
-        first = "choose other controllers, and then " if controller else ""
+        first_step = "choose other controllers, and then " if has_controller else ""
         text = (
-            f"{nodes} is empty: it gave away {replicas}; to forget it, {first}run 'streamlog node"
+            f"{nodes} is empty: it gave away {replicas_text}; to forget it, {first_step}run 'streamlog node"
             f" remove' for each of the nodes {join_node_ids(nodes.node_ids)}"
         )
-    elif controller:
+    elif has_controller:
         text = (
-            f"{nodes} is empty: it gave away {replicas}; it is a controller still: streamlog"
+            f"{nodes} is empty: it gave away {replicas_text}; it is a controller still: streamlog"
             " cluster controllers NODE ..."
         )
     else:
-        text = (
-            f"{nodes} is empty: it gave away {replicas}; to forget it: streamlog node remove {node}"
-        )
+        text = f"{nodes} is empty: it gave away {replicas_text}; to forget it: streamlog node remove {node}"
     print_result(
         text,
         {
             **nodes.fields,
             "condition": "draining",
-            "replicas": 0 if waited else held,
-            "given_away": held if waited else None,
-            "controller": controller,
+            "replicas": 0 if should_wait else replica_count,
+            "given_away": replica_count if should_wait else None,
+            "controller": has_controller,
             "dry_run": dry_run,
         },
         output,
@@ -209,8 +209,8 @@ async def _describe_first_remaining_leader(admin: Admin, nodes: NodeSelection) -
     Return None if all of the nodes have handed over their leadership.
     """
     for node_id in nodes.node_ids:
-        if remaining := await _describe_remaining_leadership(admin, node_id):
-            return remaining
+        if leadership_text := await _describe_remaining_leadership(admin, node_id):
+            return leadership_text
     return None
 
 
@@ -225,29 +225,37 @@ async def _describe_remaining_leadership(admin: Admin, node_id: int) -> str | No
     node = find_node(cluster, node_id)
     if node is None or not node.live:
         return None
-    in_service = {
-        other.node_id
-        for other in cluster.nodes
-        if other.live and other.condition is NodeCondition.ACTIVE
+    active_node_ids = {
+        other_node.node_id
+        for other_node in cluster.nodes
+        if other_node.live and other_node.condition is NodeCondition.ACTIVE
     }
 
     def others(partition: PartitionDescription) -> set[int]:
-        return in_service & set(partition.replica_node_ids) - {node_id}
+        return active_node_ids & set(partition.replica_node_ids) - {node_id}
 
-    stored = await admin.describe_node(node.address)
-    led = [(each.topic, each.partition) for each in stored.replicas if each.role == "leader"]
-    left = []
-    for topic in dict.fromkeys(topic for topic, _ in led):
+    node_report = await admin.describe_node(node.address)
+    led_partitions = [
+        (replica.topic, replica.partition)
+        for replica in node_report.replicas
+        if replica.role == "leader"
+    ]
+    remaining_leaderships = []
+    for topic in dict.fromkeys(topic for topic, _ in led_partitions):
         partitions = (await admin.describe_topic(topic)).partitions
-        left += [
-            f"{topic}/{each.partition}"
-            for each in partitions
-            if (topic, each.partition) in led and others(each)
+        remaining_leaderships += [
+            f"{topic}/{partition.partition}"
+            for partition in partitions
+            if (topic, partition.partition) in led_partitions and others(partition)
         ]
-    voters = in_service & set(cluster.metadata_voter_node_ids) - {node_id}
+    voters = active_node_ids & set(cluster.metadata_voter_node_ids) - {node_id}
     if cluster.metadata_leader_node_id == node_id and voters:
-        left.append("the metadata")
-    return f"it still leads {len(left)}: {', '.join(left[:3])}" if left else None
+        remaining_leaderships.append("the metadata")
+    return (
+        f"it still leads {len(remaining_leaderships)}: {', '.join(remaining_leaderships[:3])}"
+        if remaining_leaderships
+        else None
+    )
 
 
 async def _return_to_service(
@@ -259,23 +267,27 @@ async def _return_to_service(
     """
     with with_error_advice():
         await admin.return_to_service(nodes.first, validate_only=True)
-        conditions = [str(each.condition) for each in await _describe_selected_nodes(admin, nodes)]
-        present = next(
-            (each for each in ("maintenance", "draining") if each in conditions), "active"
+        conditions = [
+            str(description.condition)
+            for description in await _describe_selected_nodes(admin, nodes)
+        ]
+        current_condition = next(
+            (condition for condition in ("maintenance", "draining") if condition in conditions),
+            "active",
         )
-        if present not in {ended_condition, "active"}:
-            command = "undrain" if present == "draining" else "maintenance"
+        if current_condition not in {ended_condition, "active"}:
+            command = "undrain" if current_condition == "draining" else "maintenance"
             raise CommandFailed(
-                f"{nodes} is not {_node_condition_text(ended_condition)}, it is {_node_condition_text(present)}:"
+                f"{nodes} is not {_node_condition_text(ended_condition)}, it is {_node_condition_text(current_condition)}:"
                 f" streamlog node {command} {nodes.host or nodes.first}{'' if command == 'undrain' else ' off'}"
             )
         await admin.return_to_service(nodes.first, validate_only=dry_run, whole_host=nodes.is_host)
-    changed = present == ended_condition
+    has_changed = current_condition == ended_condition
     verb = "would be" if dry_run else "is"
-    text = f"{nodes} {verb} in service {'again' if changed else 'as it was'}"
+    text = f"{nodes} {verb} in service {'again' if has_changed else 'as it was'}"
     print_result(
         text,
-        {**nodes.fields, "condition": "active", "changed": changed, "dry_run": dry_run},
+        {**nodes.fields, "condition": "active", "changed": has_changed, "dry_run": dry_run},
         output,
     )
 
@@ -320,6 +332,10 @@ async def remove_node(
 def _sibling_directory_warning(cluster: ClusterDescription, node_id: int) -> str:
     """Return a warning if the node's data directory may contain the data of other nodes on its host."""
     node = find_node(cluster, node_id)
-    if node is None or not node.host or sum(each.host == node.host for each in cluster.nodes) == 1:
+    if (
+        node is None
+        or not node.host
+        or sum(other_node.host == node.host for other_node in cluster.nodes) == 1
+    ):
         return ""
     return f", unless it contains the directories (node-ID) of other nodes of {node.host}"

@@ -123,7 +123,7 @@ def _force_recover(
     dry_run: bool,
     yes: bool,
     consent: str | None,
-    passed_over: Collection[int],
+    passed_over_node_ids: Collection[int],
     output: OutputFormat,
 ) -> None:
     """Plan a recovery, show the plan, ask for both confirmations, and run it.
@@ -141,44 +141,47 @@ def _force_recover(
         async with new_admin_client(target) as admin:
 
             async def ask(node: str, consent: str | None = None) -> Recovery:
-                accepted = consent or ""
+                data_loss_consent = consent or ""
                 dry_run = consent is None
                 if partition is None:
                     return await admin.force_recover_cluster(
-                        node, accept_data_loss=accepted, dry_run=dry_run
+                        node, accept_data_loss=data_loss_consent, dry_run=dry_run
                     )
                 return await admin.force_recover(
-                    node, *partition, accept_data_loss=accepted, dry_run=dry_run
+                    node, *partition, accept_data_loss=data_loss_consent, dry_run=dry_run
                 )
 
-            planned = await ask(address)
-            survivors = await find_survivors(planned, address, ask)
-            name = "/".join(map(str, partition)) if partition else planned.cluster_id
-            what = name if partition else "the metadata"
+            planned_recovery = await ask(address)
+            survivors = await find_survivors(planned_recovery, address, ask)
+            name = "/".join(map(str, partition)) if partition else planned_recovery.cluster_id
+            subject = name if partition else "the metadata"
             if dry_run:
-                _print_result(what, name, planned, survivors, output)
+                _print_result(subject, name, planned_recovery, survivors, output)
                 return
             if consent is not None and consent != name:
                 raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
-            _refuse_if_better_replica(survivors, passed_over)
+            _refuse_if_better_replica(survivors, passed_over_node_ids)
             if not yes or consent is None:
-                echo("\n".join(_recovery_summary_lines(what, planned, survivors)), err=True)
-            node_id = planned.survivor.node_id
+                echo(
+                    "\n".join(_recovery_summary_lines(subject, planned_recovery, survivors)),
+                    err=True,
+                )
+            node_id = planned_recovery.survivor.node_id
             await confirm(
                 f"continue with node {node_id} alone, and lose the data that only the others had?",
                 yes=yes,
             )
             if consent is None:
                 await _confirm_by_typing_name(name)
-            _print_result(what, name, await ask(address, name), survivors, output)
-            afterwards = (
+            _print_result(subject, name, await ask(address, name), survivors, output)
+            next_step = (
                 "replace the lost replicas: streamlog partition move "
                 f"{name}:{node_id},NODE,NODE --force"
                 if partition
                 else f"replace the lost controllers: streamlog cluster controllers {node_id} "
                 "NODE NODE"
             )
-            echo(f"next: {afterwards}", err=True)
+            echo(f"next: {next_step}", err=True)
 
     run_command(work(), target)
 
@@ -198,46 +201,49 @@ async def _confirm_by_typing_name(name: str) -> None:
         raise typer.Abort
 
 
-def _refuse_if_better_replica(survivors: SurvivorComparison, passed_over: Collection[int]) -> None:
+def _refuse_if_better_replica(
+    survivors: SurvivorComparison, passed_over_node_ids: Collection[int]
+) -> None:
     """Raise CommandFailed if another replica may have committed records that the chosen replica lacks.
 
     Replicas on the nodes that `--pass-over` names are ignored.
     """
-    against = survivors.replicas_unsafe_to_discard(passed_over)
-    if not against:
+    unsafe_to_discard = survivors.replicas_unsafe_to_discard(passed_over_node_ids)
+    if not unsafe_to_discard:
         return
-    chosen, (best, _) = survivors.chosen, against[0]
+    chosen_replica, (best_replica, _) = survivors.chosen, unsafe_to_discard[0]
     objections = "; ".join(
-        f"the replica on node {each.node_id} has {each}, {objection}" for each, objection in against
+        f"the replica on node {replica.node_id} has {replica}, {objection}"
+        for replica, objection in unsafe_to_discard
     )
-    options = " ".join(f"--pass-over {each.node_id}" for each, _ in against)
+    options = " ".join(f"--pass-over {replica.node_id}" for replica, _ in unsafe_to_discard)
     advice = (
-        f"use the best replica: --node {best.address}"
-        if best.position > chosen.position and not best.objection
+        f"use the best replica: --node {best_replica.address}"
+        if best_replica.position > chosen_replica.position and not best_replica.objection
         else "resolve that first"
     )
     raise CommandFailed(
-        f"the replica on node {chosen.node_id} has {chosen}; {objections}. Committed records "
+        f"the replica on node {chosen_replica.node_id} has {chosen_replica}; {objections}. Committed records "
         f"that still exist may be lost, so {advice}. To proceed anyway, add {options}"
     )
 
 
 def _recovery_summary_lines(
-    what: str, recovery: Recovery, survivors: SurvivorComparison
+    subject: str, recovery: Recovery, survivors: SurvivorComparison
 ) -> list[str]:
     """Return the lines that say which offsets a recovery keeps and loses, and which replicas remain."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
     end = recovery.end_offset
-    committed = recovery.committed_end_offset
+    committed_end = recovery.committed_end_offset
     reported_end = recovery.heard_committed_end_offset
     lines = [
-        f"{what} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
+        f"{subject} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
         f"kept: offsets {recovery.start_offset} to {end} (exclusive), last term {recovery.end_term}",
     ]
-    if committed < end:
+    if committed_end < end:
         lines.append(
-            f"of it known to be committed: below {committed}; the rest may never have been"
+            f"of it known to be committed: below {committed_end}; the rest may never have been"
             " acknowledged"
         )
     if reported_end > end:
@@ -250,11 +256,16 @@ def _recovery_summary_lines(
     ]
     if survivors.others:
         lines.append("replicas that are left, best first:")
-        for each in survivors.replicas_best_first():
-            note = "chosen" if each is survivors.chosen else survivors.reason_not_to_discard(each)
-            lines.append(f"  node {each.node_id}: {each}" + (f" ({note})" if note else ""))
+        for replica in survivors.replicas_best_first():
+            note = (
+                "chosen"
+                if replica is survivors.chosen
+                else survivors.reason_not_to_discard(replica)
+            )
+            lines.append(f"  node {replica.node_id}: {replica}" + (f" ({note})" if note else ""))
     lines += [
-        f"of no use: the replica on node {node}: {why}" for node, why in survivors.unusable_nodes
+        f"of no use: the replica on node {node}: {reason}"
+        for node, reason in survivors.unusable_nodes
     ]
     if survivors.silent_node_ids:
         lines.append(
@@ -264,9 +275,9 @@ def _recovery_summary_lines(
 
 
 def _print_result(
-    what: str, name: str, recovery: Recovery, survivors: SurvivorComparison, output: OutputFormat
+    subject: str, name: str, recovery: Recovery, survivors: SurvivorComparison, output: OutputFormat
 ) -> None:
-    gone = recovery.heard_committed_end_offset - recovery.end_offset
+    lost_offset_count = recovery.heard_committed_end_offset - recovery.end_offset
     content: dict[str, Any] = {
         "name": name,
         "forced": recovery.forced,
@@ -277,22 +288,22 @@ def _print_result(
         "end": recovery.end_offset,
         "end_term": recovery.end_term,
         "known_committed": recovery.committed_end_offset,
-        "gone_for_certain": max(0, gone),
+        "gone_for_certain": max(0, lost_offset_count),
         "left_behind": [
             {"node": member.node_id, "replica": member.replica_id, "live": member.live}
             for member in recovery.left_behind
         ],
         "replicas": [
             {
-                "node": each.node_id,
-                "address": each.address,
-                "end_term": each.end_term,
-                "end": each.end_offset,
-                "chosen": each is survivors.chosen,
-                "objection": survivors.reason_not_to_discard(each) or None,
+                "node": replica.node_id,
+                "address": replica.address,
+                "end_term": replica.end_term,
+                "end": replica.end_offset,
+                "chosen": replica is survivors.chosen,
+                "objection": survivors.reason_not_to_discard(replica) or None,
             }
-            for each in survivors.replicas_best_first()
+            for replica in survivors.replicas_best_first()
         ],
         "silent": list(survivors.silent_node_ids),
     }
-    print_result("\n".join(_recovery_summary_lines(what, recovery, survivors)), content, output)
+    print_result("\n".join(_recovery_summary_lines(subject, recovery, survivors)), content, output)

@@ -88,15 +88,26 @@ def compute_cluster_totals(
 
     A partition for which no node reports a replica counts as under-replicated.
     """
-    stored = group_by_partition(replicas)
-    records = 0
+    replicas_by_partition = group_by_partition(replicas)
+    record_count = 0
     is_exact = True
-    for (topic, _), each in stored.items():
+    for (topic, _), partition_replicas in replicas_by_partition.items():
         if not is_internal(topic):
-            best = max(each, key=lambda replica: replica.committed_end_offset)
-            records += max(0, best.committed_end_offset - best.start_offset)
+            most_advanced_replica = max(
+                partition_replicas, key=lambda replica: replica.committed_end_offset
+            )
+            record_count += max(
+                0, most_advanced_replica.committed_end_offset - most_advanced_replica.start_offset
+            )
             # A follower may not know yet how far the log is committed.
-            is_exact &= has_exact_record_counts(each) and any(r.role == "leader" for r in each)
-    short = under_replicated(topics, stored)
-    is_exact &= all(each in stored or is_internal(each[0]) for each in short)
-    return ClusterTotals(records, is_exact, total_size_bytes(replicas) or 0, len(short))
+            is_exact &= has_exact_record_counts(partition_replicas) and any(
+                replica.role == "leader" for replica in partition_replicas
+            )
+    under_replicated_keys = under_replicated(topics, replicas_by_partition)
+    is_exact &= all(
+        partition_key in replicas_by_partition or is_internal(partition_key[0])
+        for partition_key in under_replicated_keys
+    )
+    return ClusterTotals(
+        record_count, is_exact, total_size_bytes(replicas) or 0, len(under_replicated_keys)
+    )

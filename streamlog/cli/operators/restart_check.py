@@ -32,11 +32,11 @@ async def restart_check(
     caught up. Otherwise it is 1, and the command prints the reasons. The command changes nothing.
     """
     nodes = await select_nodes(admin, node)
-    found: list[str] = []
+    risks: list[str] = []
 
     async def poll_risks() -> str | None:
-        found[:] = await find_stop_risks(admin, nodes)
-        return found[0] if found else None
+        risks[:] = await find_stop_risks(admin, nodes)
+        return risks[0] if risks else None
 
     if timeout == 0:
         await poll_risks()
@@ -45,11 +45,11 @@ async def restart_check(
             poll_risks, timeout_s=timeout, afterwards=f"{nodes} must not stop now"
         )
     print_result(
-        "\n  ".join([f"{nodes} must not stop now:", *found])
-        if found
+        "\n  ".join([f"{nodes} must not stop now:", *risks])
+        if risks
         else f"{nodes} may stop: every partition with a replica there keeps a majority",
-        {**nodes.fields, "may_stop": not found, "risks": found},
+        {**nodes.fields, "may_stop": not risks, "risks": risks},
         output,
     )
-    if found:
+    if risks:
         raise typer.Exit(EXIT_FAILED)

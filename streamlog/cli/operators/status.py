@@ -58,32 +58,34 @@ async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.
     from streamlog.tools.doctor.survey import DoctorSurvey
 
     cluster = await admin.describe_cluster()
-    moving = len(await admin.list_moves(progress=False))
-    facts = await DoctorSurvey(admin, time.time_ns() // 1_000_000).nodes(cluster)
-    findings = run_checks(facts)
-    protection = ClusterSecurityState.of(facts)
-    is_known = bool(facts.replicas or not facts.topics) and all(
-        g.subject != TOPICS_SUBJECT for g in facts.gaps
+    moving_count = len(await admin.list_moves(progress=False))
+    cluster_facts = await DoctorSurvey(admin, time.time_ns() // 1_000_000).nodes(cluster)
+    findings = run_checks(cluster_facts)
+    security_state = ClusterSecurityState.of(cluster_facts)
+    is_known = bool(cluster_facts.replicas or not cluster_facts.topics) and all(
+        gap.subject != TOPICS_SUBJECT for gap in cluster_facts.gaps
     )
-    totals = compute_cluster_totals(facts.topics, facts.replicas) if is_known else None
+    totals = (
+        compute_cluster_totals(cluster_facts.topics, cluster_facts.replicas) if is_known else None
+    )
     rows = node_rows(cluster)
     for row in rows:
-        health = facts.health.get(row["node"])
+        health = cluster_facts.health.get(row["node"])
         row["damaged_ranges"] = None if health is None else health.range_count
     lines = [
         f"cluster {cluster.cluster_id}",
         format_table(rows, [name for name in NODE_COLUMNS if all(name in row for row in rows)]),
         f"{format_count(cluster.topic_count, 'topic')}, {format_count(cluster.partition_count, 'partition')},"
         f" {cluster.leaderless_partition_count} without a leader"
-        + (f", {moving} moving" if moving else ""),
+        + (f", {moving_count} moving" if moving_count else ""),
         *([] if totals is None else [str(totals)]),
-        *_security_table(protection),
+        *_security_table(security_state),
     ]
-    others = [each for each in findings if each.check not in SECURITY_CHECKS]
-    for each in others:
-        hint = f": {each.command}" if each.severity is Severity.NOTICE else ""
-        lines.append(each.problem + hint)
-    if any(each.severity is not Severity.NOTICE for each in others):
+    other_findings = [finding for finding in findings if finding.check not in SECURITY_CHECKS]
+    for finding in other_findings:
+        hint = f": {finding.command}" if finding.severity is Severity.NOTICE else ""
+        lines.append(finding.problem + hint)
+    if any(finding.severity is not Severity.NOTICE for finding in other_findings):
         lines.append("what to do: streamlog doctor")
     print_result(
         "\n".join(lines),
@@ -100,46 +102,49 @@ async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.
             "records": totals.records_at_most if totals and totals.is_exact else None,
             "records_at_most": totals and totals.records_at_most,
             "size_bytes": totals and totals.size_bytes,
-            "moving_partitions": moving,
-            **_health_json(facts),
-            "lost_replicas": sum(replica.lost for replica in facts.replicas),
-            "security": _security_json(protection),
+            "moving_partitions": moving_count,
+            **_health_json(cluster_facts),
+            "lost_replicas": sum(replica.lost for replica in cluster_facts.replicas),
+            "security": _security_json(security_state),
         },
         output,
     )
     if output is OutputFormat.TABLE:
-        for each in findings:
-            if each.check in SECURITY_CHECKS:
-                echo(f"warning: {each.problem}" + (each.command and f": {each.command}"), err=True)
-        if protection.next_step:
-            echo(f"next step to secure the cluster: {protection.next_step}", err=True)
-    if any(each.check in FAILING_CHECKS for each in findings):
+        for finding in findings:
+            if finding.check in SECURITY_CHECKS:
+                echo(
+                    f"warning: {finding.problem}" + (finding.command and f": {finding.command}"),
+                    err=True,
+                )
+        if security_state.next_step:
+            echo(f"next step to secure the cluster: {security_state.next_step}", err=True)
+    if any(finding.check in FAILING_CHECKS for finding in findings):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _health_json(facts: ClusterFacts) -> dict[str, list[dict[str, Any]]]:
+def _health_json(cluster_facts: ClusterFacts) -> dict[str, list[dict[str, Any]]]:
     return {
         "damage": [
             {
-                "node": each.node_id,
-                "topic": each.topic or None,
-                "partition": each.partition if each.topic else None,
-                "start": each.start_offset,
-                "end": each.end_offset,
-                "of_snapshot": each.of_snapshot,
+                "node": damaged_range.node_id,
+                "topic": damaged_range.topic or None,
+                "partition": damaged_range.partition if damaged_range.topic else None,
+                "start": damaged_range.start_offset,
+                "end": damaged_range.end_offset,
+                "of_snapshot": damaged_range.of_snapshot,
             }
-            for node in facts.health_reports
-            for each in node.ranges
+            for node in cluster_facts.health_reports
+            for damaged_range in node.ranges
         ],
         "problems": [
-            {"node": each.node_id, "problem": each.name, "detail": each.detail}
-            for node in facts.health_reports
-            for each in node.problems
+            {"node": problem.node_id, "problem": problem.name, "detail": problem.detail}
+            for node in cluster_facts.health_reports
+            for problem in node.problems
         ],
     }
 
 
-def _security_table(protection: ClusterSecurityState) -> list[str]:
+def _security_table(security_state: ClusterSecurityState) -> list[str]:
     """Return a table of each node's TLS and authentication, as a list of one string.
 
     The list is empty if no node has a certificate or authentication.
@@ -148,19 +153,29 @@ def _security_table(protection: ClusterSecurityState) -> list[str]:
         {
             "node": node_id,
             "peer_tls": node.peer_tls,
-            "listeners": ["=".join(each) for each in sorted(node.listeners.items())],
+            "listeners": [
+                "=".join(name_and_protocol) for name_and_protocol in sorted(node.listeners.items())
+            ],
             "authentication": node.authentication,
             "certificate_expires_at_ms": node.certificate_expires_at_ms or None,
         }
-        for node_id, node in protection.nodes.items()
+        for node_id, node in security_state.nodes.items()
         if node is not None
     ]
-    begun = any(row["certificate_expires_at_ms"] or row["authentication"] != "off" for row in rows)
-    return [format_table(rows)] if begun else []
+    has_any_security = any(
+        row["certificate_expires_at_ms"] or row["authentication"] != "off" for row in rows
+    )
+    return [format_table(rows)] if has_any_security else []
 
 
-def _security_json(protection: ClusterSecurityState) -> dict[str, Any]:
+def _security_json(security_state: ClusterSecurityState) -> dict[str, Any]:
     nodes = [
-        {"node": n, **asdict(node)} for n, node in protection.nodes.items() if node is not None
+        {"node": node_id, **asdict(node)}
+        for node_id, node in security_state.nodes.items()
+        if node is not None
     ]
-    return {"open": protection.is_unsecured, "next_step": protection.next_step, "nodes": nodes}
+    return {
+        "open": security_state.is_unsecured,
+        "next_step": security_state.next_step,
+        "nodes": nodes,
+    }

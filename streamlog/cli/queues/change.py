@@ -92,24 +92,24 @@ async def create_queue(
     """
     from streamlog.client import Binding
 
-    wanted = filters.as_arguments()
+    filter_arguments = filters.as_arguments()
     config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
-    named = parse_setting_pairs(labels or [], {})
+    parsed_labels = parse_setting_pairs(labels or [], {})
     create_topic = create_topic or not topics
     if partitions and not create_topic:
         raise CommandFailed("--partitions is for a new topic; add --create-topic", EXIT_USAGE)
-    bindings = [Binding(each, **wanted) for each in dict.fromkeys(topics or [queue])]
-    created = await admin.create_queue(
+    bindings = [Binding(topic, **filter_arguments) for topic in dict.fromkeys(topics or [queue])]
+    was_created = await admin.create_queue(
         queue,
         bindings=bindings,
         settings=config,
-        labels=named,
+        labels=parsed_labels,
         from_end=from_end,
         create_topic=create_topic,
         partitions=partitions or 0,
     )
-    text = f"created {queue}" if created else f"{queue} exists already, with this definition"
-    print_result(text, {"queue": queue, "created": created}, output)
+    text = f"created {queue}" if was_created else f"{queue} exists already, with this definition"
+    print_result(text, {"queue": queue, "created": was_created}, output)
 
 
 async def alter_queue(
@@ -157,28 +157,32 @@ async def alter_queue(
     """
     from streamlog.client import Binding
 
-    wanted = filters.as_arguments()
+    filter_arguments = filters.as_arguments()
     topics = topics or []
     unbind = unbind or []
     config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
-    named = parse_setting_pairs(labels or [], {})
-    if not topics and (from_end or any(wanted.values())):
+    parsed_labels = parse_setting_pairs(labels or [], {})
+    if not topics and (from_end or any(filter_arguments.values())):
         raise CommandFailed("filters and --from-end need --topic", EXIT_USAGE)
-    if not (config or unset or topics or unbind or named or remove_labels or take_ownership):
+    if not (
+        config or unset or topics or unbind or parsed_labels or remove_labels or take_ownership
+    ):
         raise CommandFailed("nothing to change: give --set KEY=VALUE or --topic TOPIC", EXIT_USAGE)
-    if both := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
-        raise CommandFailed(f"{min(both)} cannot be both set and removed", EXIT_USAGE)
+    if conflicting_names := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
+        raise CommandFailed(f"{min(conflicting_names)} cannot be both set and removed", EXIT_USAGE)
     if unbind:
         question = f"drop the messages of {', '.join(unbind)} from {queue} at {target.bootstrap}?"
         await confirm(question, yes=yes)
     bindings = []
     if topics or unbind:
-        before = (await admin.describe_queue(queue)).bindings
-        bound = {each.topic for each in before}
-        if unknown := set(unbind) - bound:
-            raise CommandFailed(f"{queue} reads {', '.join(sorted(bound))}, not {min(unknown)!r}")
-        bindings = [each for each in before if each.topic not in topics + unbind]
-        bindings += (Binding(each, **wanted) for each in dict.fromkeys(topics))
+        current_bindings = (await admin.describe_queue(queue)).bindings
+        bound_topics = {binding.topic for binding in current_bindings}
+        if unknown_topics := set(unbind) - bound_topics:
+            raise CommandFailed(
+                f"{queue} reads {', '.join(sorted(bound_topics))}, not {min(unknown_topics)!r}"
+            )
+        bindings = [binding for binding in current_bindings if binding.topic not in topics + unbind]
+        bindings += (Binding(topic, **filter_arguments) for topic in dict.fromkeys(topics))
         if not bindings:
             raise CommandFailed(
                 f"{queue} would have no topics left; give another --topic, or delete the queue"
@@ -188,15 +192,19 @@ async def alter_queue(
         settings=config,
         reset=unset or (),
         bindings=bindings,
-        labels=named,
+        labels=parsed_labels,
         remove_labels=remove_labels or (),
         from_end=from_end,
         take_ownership=take_ownership,
     )
-    after = queue_definition(await admin.describe_queue(queue))
-    after["settings"] = [row for row in after["settings"] if row["from"] == "queue"]
+    new_definition = queue_definition(await admin.describe_queue(queue))
+    new_definition["settings"] = [
+        row for row in new_definition["settings"] if row["from"] == "queue"
+    ]
     print_result(
-        f"altered {queue}\n\n{format_queue_definition(after)}", {"queue": queue, **after}, output
+        f"altered {queue}\n\n{format_queue_definition(new_definition)}",
+        {"queue": queue, **new_definition},
+        output,
     )
 
 
@@ -221,13 +229,14 @@ async def seek_queue(
     """
     time_ms = parse_time("--to", to)
     await admin.describe_queue(queue)  # A misspelt name is reported before the question.
-    what = f"{queue} from {format_utc_time(time_ms)}"
+    description = f"{queue} from {format_utc_time(time_ms)}"
     if not dry_run:
         await confirm(
-            f"restart queue {what} at {target.bootstrap}, and drop its earlier messages?", yes=yes
+            f"restart queue {description} at {target.bootstrap}, and drop its earlier messages?",
+            yes=yes,
         )
         await admin.seek_queue(queue, time_ms)
-    text = f"would restart {what}" if dry_run else f"restarted {what}"
+    text = f"would restart {description}" if dry_run else f"restarted {description}"
     print_result(text, {"queue": queue, "timestamp_ms": time_ms, "dry_run": dry_run}, output)
 
 
@@ -272,11 +281,13 @@ async def _purge_or_delete(
     dry_run: bool,
 ) -> None:
     state = await admin.describe_queue(queue)
-    count = state.ready + state.leased + state.delayed + state.dead + state.unread
-    bound = "up to " if state.unread or state.ready_is_upper_bound else ""
-    what = f"{queue} with {bound}{format_count(count, 'message')}"
+    message_count = state.ready + state.leased + state.delayed + state.dead + state.unread
+    upper_bound_prefix = "up to " if state.unread or state.ready_is_upper_bound else ""
+    description = f"{queue} with {upper_bound_prefix}{format_count(message_count, 'message')}"
     if not dry_run:
-        await confirm(f"{verb} queue {what} at {target.bootstrap}?", yes=yes)
+        await confirm(f"{verb} queue {description} at {target.bootstrap}?", yes=yes)
         await (admin.purge_queue if verb == "purge" else admin.delete_queue)(queue)
-    text = f"would {verb} {what}" if dry_run else f"{verb}d {what}"
-    print_result(text, {"queue": queue, "messages_at_most": count, "dry_run": dry_run}, output)
+    text = f"would {verb} {description}" if dry_run else f"{verb}d {description}"
+    print_result(
+        text, {"queue": queue, "messages_at_most": message_count, "dry_run": dry_run}, output
+    )

@@ -119,9 +119,9 @@ async def list_dead_letters(
     output does not.
     """
     letters = await admin.list_dead_letters(queue, where=selection.to_filter(), limit=limit)
-    decoding = await _load_decoder(admin, letters, no_decode=no_decode)
-    text = _dead_letter_table(letters, decoding) if letters else "no dead letters found"
-    print_result(text, [_dead_letter_json(each, decoding) for each in letters], output)
+    decoder = await _load_decoder(admin, letters, no_decode=no_decode)
+    text = _dead_letter_table(letters, decoder) if letters else "no dead letters found"
+    print_result(text, [_dead_letter_json(letter, decoder) for letter in letters], output)
     if len(letters) == limit:
         print_note(f"stopped at {limit}; -n shows more")
     await _note_sqs_dead_letter_queue(admin, queue, _SQS_HISTORY_NOTE)
@@ -137,19 +137,19 @@ async def show_dead_letter(
     no_decode: NoDecodeFlag = False,
 ) -> None:
     """Show one dead letter in full."""
-    where = DeadLetterOptions(ids=[id_]).to_filter()
-    if not (found := await admin.list_dead_letters(queue, where=where)):
+    letter_filter = DeadLetterOptions(ids=[id_]).to_filter()
+    if not (letters := await admin.list_dead_letters(queue, where=letter_filter)):
         raise CommandFailed(
             f"{queue} has no dead letter {id_}; 'streamlog queue dlq list {queue}' shows those"
             " that are neither redriven nor purged"
         )
-    decoding = await _load_decoder(admin, found, no_decode=no_decode)
-    headers = [(f"header {name}", value) for name, value in found[0].headers]
-    lines = [*_dead_letter_cells(found[0], decoding).items(), *headers]
+    decoder = await _load_decoder(admin, letters, no_decode=no_decode)
+    headers = [(f"header {name}", value) for name, value in letters[0].headers]
+    lines = [*_dead_letter_cells(letters[0], decoder).items(), *headers]
     text = align_columns(
         [list(map(_printable_or_dash, column)) for column in zip(*lines, strict=True)]
     )
-    print_result(text, _dead_letter_json(found[0], decoding), output)
+    print_result(text, _dead_letter_json(letters[0], decoder), output)
     await _note_sqs_dead_letter_queue(admin, queue, _SQS_HISTORY_NOTE)
 
 
@@ -182,23 +182,23 @@ async def redrive_dead_letters(
 
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
-    where = selection.to_filter()
-    if in_sqs := await _find_sqs_dead_letter_queue(admin, queue):
+    letter_filter = selection.to_filter()
+    if sqs_dead_letter_queue := await _find_sqs_dead_letter_queue(admin, queue):
         if not (allow_duplicates or dry_run):
             raise CommandFailed(
-                f"{in_sqs.redrive_warning} To redrive anyway, add --allow-duplicates."
+                f"{sqs_dead_letter_queue.redrive_warning} To redrive anyway, add --allow-duplicates."
             )
-        typer.echo(f"warning: {in_sqs.redrive_warning}", err=True)
-    act = partial(
+        typer.echo(f"warning: {sqs_dead_letter_queue.redrive_warning}", err=True)
+    operation = partial(
         admin.redrive_dead_letters,
         queue,
-        where=where,
+        where=letter_filter,
         per_second=rate,
         allow_duplicates=allow_duplicates,
     )
-    first = partial(_preview_table, admin, queue, where)
+    render_preview = partial(_preview_table, admin, queue, letter_filter)
     await _redrive_or_purge(
-        "redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run
+        "redrive", queue, target, operation, render_preview, limit, output, yes=yes, dry_run=dry_run
     )
 
 
@@ -218,14 +218,14 @@ async def purge_dead_letters(
     They can no longer be listed or redriven. The dead-letter topic, which other queues may share,
     keeps its records until retention or 'streamlog topic trim' deletes them.
     """
-    where = selection.to_filter()
+    letter_filter = selection.to_filter()
     await _note_sqs_dead_letter_queue(
         admin, queue, "This command does not remove them from there. PurgeQueue does."
     )
-    act = partial(admin.purge_dead_letters, queue, where=where)
-    first = partial(_preview_table, admin, queue, where)
+    operation = partial(admin.purge_dead_letters, queue, where=letter_filter)
+    render_preview = partial(_preview_table, admin, queue, letter_filter)
     await _redrive_or_purge(
-        "purge", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run
+        "purge", queue, target, operation, render_preview, limit, output, yes=yes, dry_run=dry_run
     )
 
 
@@ -257,44 +257,50 @@ async def _redrive_or_purge(
     `operation` sends the request to the cluster, or only validates it, and returns the number of
     affected dead letters. `render_preview` returns a table of the oldest dead letters.
     """
-    previews = dry_run or not yes
-    count = await operation(limit=limit, validate_only=previews)
-    if previews and count:
+    should_preview = dry_run or not yes
+    letter_count = await operation(limit=limit, validate_only=should_preview)
+    if should_preview and letter_count:
         if output is OutputFormat.TABLE and (
-            preview := await render_preview(min(count, PREVIEWED_DEAD_LETTERS_MAX))
+            preview := await render_preview(min(letter_count, PREVIEWED_DEAD_LETTERS_MAX))
         ):
             typer.echo(preview)
         if not dry_run:
-            question = (
-                f"{verb} {format_count(count, 'dead letter')} of {queue} at {target.bootstrap}?"
-            )
+            question = f"{verb} {format_count(letter_count, 'dead letter')} of {queue} at {target.bootstrap}?"
             await confirm(question, yes=False)
-            count = await operation(limit=count)  # The limit excludes newer dead letters.
-    done = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
-    content = {"queue": queue, "dead_letters": count, "dry_run": dry_run}
-    print_result(f"{done} {format_count(count, 'dead letter')} of {queue}", content, output)
+            letter_count = await operation(
+                limit=letter_count
+            )  # The limit excludes newer dead letters.
+    result_verb = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
+    content = {"queue": queue, "dead_letters": letter_count, "dry_run": dry_run}
+    print_result(
+        f"{result_verb} {format_count(letter_count, 'dead letter')} of {queue}", content, output
+    )
 
 
-async def _preview_table(admin: Admin, queue: str, where: DeadLetterFilter, limit: int) -> str:
-    letters = await admin.list_dead_letters(queue, where=where, limit=limit)
+async def _preview_table(
+    admin: Admin, queue: str, letter_filter: DeadLetterFilter, limit: int
+) -> str:
+    letters = await admin.list_dead_letters(queue, where=letter_filter, limit=limit)
     return _dead_letter_table(letters, await _load_decoder(admin, letters)) if letters else ""
 
 
 async def _load_decoder(
     admin: Admin, letters: list[DeadLetter], *, no_decode: bool = False
 ) -> DisplayDecoder:
-    decoding = DisplayDecoder(None if no_decode else lambda: admin)
-    await decoding.load_schemas(letters)
-    return decoding
+    decoder = DisplayDecoder(None if no_decode else lambda: admin)
+    await decoder.load_schemas(letters)
+    return decoder
 
 
-def _dead_letter_json(letter: Any, decoding: DisplayDecoder) -> dict[str, Any]:
-    own = {name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")}
-    return own | record_json_fields(letter, decoding)
+def _dead_letter_json(letter: Any, decoder: DisplayDecoder) -> dict[str, Any]:
+    letter_fields = {
+        name: getattr(letter, name) for name in ("id", "died_at_ms", "attempts", "error")
+    }
+    return letter_fields | record_json_fields(letter, decoder)
 
 
 def _dead_letter_cells(
-    letter: DeadLetter, decoding: DisplayDecoder
+    letter: DeadLetter, decoder: DisplayDecoder
 ) -> dict[str, str | bytes | None]:
     return {
         "id": letter.id,
@@ -302,19 +308,25 @@ def _dead_letter_cells(
         "from": f"{letter.topic}/{letter.partition}/{letter.offset}",
         "attempts": str(letter.attempts),
         "error": letter.error,
-        "key": decoding.as_text(letter.key),
-        "value": decoding.as_text(letter.value),
+        "key": decoder.as_text(letter.key),
+        "value": decoder.as_text(letter.value),
     }
 
 
-def _dead_letter_table(letters: list[DeadLetter], decoding: DisplayDecoder) -> str:
+def _dead_letter_table(letters: list[DeadLetter], decoder: DisplayDecoder) -> str:
     def cut(name: str, value: str | bytes | None) -> str:
         if name == "from" or value is None or len(value) <= CELL_CHARACTERS_MAX:
             return _printable_or_dash(value)
         return f"{_printable_or_dash(value[:CELL_CHARACTERS_MAX])}…"
 
     return format_table(
-        [{k: cut(k, v) for k, v in _dead_letter_cells(each, decoding).items()} for each in letters]
+        [
+            {
+                column: cut(column, cell)
+                for column, cell in _dead_letter_cells(letter, decoder).items()
+            }
+            for letter in letters
+        ]
     )
 
 

@@ -56,11 +56,13 @@ async def list_queues(
     'streamlog queue describe' explains the columns, and says why a queue is PAUSED or DEGRADED.
     """
     rows = [
-        {**_queue_row(each, output), "topics": [binding.topic for binding in each.bindings]}
-        for each in await admin.list_queues(prefix)
+        {**_queue_row(queue, output), "topics": [binding.topic for binding in queue.bindings]}
+        for queue in await admin.list_queues(prefix)
     ]
-    none = f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES_HINT.format("NAME")
-    print_rows(rows, output, none=none)
+    empty_text = (
+        f"no queue's name begins with {prefix!r}" if prefix else NO_QUEUES_HINT.format("NAME")
+    )
+    print_rows(rows, output, none=empty_text)
 
 
 async def describe_queue(
@@ -77,10 +79,10 @@ async def describe_queue(
     from streamlog.client.queues.scheduled_count import count_scheduled_messages
 
     details = await admin.describe_queue(queue)
-    scheduled = await count_scheduled_messages(admin, details)
-    waiting, in_sqs = await _count_dead_letters(admin, details)
-    topics = {each.topic for each in details.bindings}
-    holds = (
+    scheduled_count = await count_scheduled_messages(admin, details)
+    dead_letter_count, sqs_dead_letter_queue = await _count_dead_letters(admin, details)
+    topics = {binding.topic for binding in details.bindings}
+    blocking_transactions = (
         await find_blocking_transactions(admin, lambda topic, _: topic in topics)
         if details.backlog
         else []
@@ -89,9 +91,9 @@ async def describe_queue(
         **asdict(details),
         **_queue_row(details, output),
         **queue_definition(details),
-        "dead_letters_waiting": waiting,
-        "scheduled": scheduled,
-        **blocking_transactions_json(holds),
+        "dead_letters_waiting": dead_letter_count,
+        "scheduled": scheduled_count,
+        **blocking_transactions_json(blocking_transactions),
     }
     del content["name"]
     findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
@@ -99,31 +101,39 @@ async def describe_queue(
         findings.append(
             f"the oldest message has used up {details.retention_used_percent}% of its retention"
         )
-    owner = f", owned by {printable(details.owner)}" if details.owner else ""
-    created = format_utc_time(details.created_at_ms)
-    head = [
-        f"{queue}: {content['state']} on node {details.coordinator}, created {created}{owner}",
-        *(f"! {printable(each)}" for each in findings),
-        *(each.warning_line for each in holds),
+    owner_note = f", owned by {printable(details.owner)}" if details.owner else ""
+    creation_time = format_utc_time(details.created_at_ms)
+    header_lines = [
+        f"{queue}: {content['state']} on node {details.coordinator}, created {creation_time}{owner_note}",
+        *(f"! {printable(finding)}" for finding in findings),
+        *(transaction.warning_line for transaction in blocking_transactions),
     ]
-    counts = format_table([content], [*_COUNT_COLUMNS, "waiting_receivers"])
+    counts_text = format_table([content], [*_COUNT_COLUMNS, "waiting_receivers"])
     if details.backlog_is_upper_bound:
-        counts += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
-    if scheduled:
-        counts += f"\nscheduled: {scheduled:,} for its topics, which are not in the backlog yet"
-    at_least = "at least " if waiting == DEAD_LETTERS_COUNTED_MAX and not in_sqs else ""
-    stored = "an unknown number" if waiting is None else f"{at_least}{waiting:,}"
-    dead = f"dead letters: {stored} waiting, {details.dead:,} not stored yet"
-    if in_sqs:
-        dead += f"\n{in_sqs.summary} {in_sqs.advice}"
-    parts = [
-        "\n".join(head),
-        counts,
-        dead,
+        counts_text += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
+    if scheduled_count:
+        counts_text += (
+            f"\nscheduled: {scheduled_count:,} for its topics, which are not in the backlog yet"
+        )
+    at_least = (
+        "at least "
+        if dead_letter_count == DEAD_LETTERS_COUNTED_MAX and not sqs_dead_letter_queue
+        else ""
+    )
+    waiting_text = (
+        "an unknown number" if dead_letter_count is None else f"{at_least}{dead_letter_count:,}"
+    )
+    dead_letters_text = f"dead letters: {waiting_text} waiting, {details.dead:,} not stored yet"
+    if sqs_dead_letter_queue:
+        dead_letters_text += f"\n{sqs_dead_letter_queue.summary} {sqs_dead_letter_queue.advice}"
+    sections = [
+        "\n".join(header_lines),
+        counts_text,
+        dead_letters_text,
         format_table([content["totals"]]),
         format_queue_definition(content),
     ]
-    print_result("\n\n".join(parts), content, output)
+    print_result("\n\n".join(sections), content, output)
 
 
 async def _count_dead_letters(
@@ -179,20 +189,26 @@ async def watch_queues(
     The command runs until Ctrl-C. It refreshes the screen on a terminal, and prints new lines
     otherwise.
     """
-    before: dict[tuple[str, int], QueueDescription] = {}
-    before_s = 0.0
+    previous_queues: dict[tuple[str, int], QueueDescription] = {}
+    previous_at_s = 0.0
 
     async def fetch_rows() -> Rows:
-        nonlocal before, before_s
-        named = [await admin.describe_queue(name) for name in queues or ()]
-        seen = {(q.name, q.created_at_ms): q for q in named or await admin.list_queues()}
+        nonlocal previous_queues, previous_at_s
+        named_queues = [await admin.describe_queue(name) for name in queues or ()]
+        current_queues = {
+            (queue.name, queue.created_at_ms): queue
+            for queue in named_queues or await admin.list_queues()
+        }
         now_s = time.monotonic()
         rows = [
-            _queue_row(q, output) | _message_rate_columns(before.get(key), q, now_s - before_s)
-            for key, q in sorted(seen.items(), key=lambda each: -each[1].backlog)
+            _queue_row(queue, output)
+            | _message_rate_columns(previous_queues.get(key), queue, now_s - previous_at_s)
+            for key, queue in sorted(
+                current_queues.items(), key=lambda key_and_queue: -key_and_queue[1].backlog
+            )
         ]
-        before = seen
-        before_s = now_s
+        previous_queues = current_queues
+        previous_at_s = now_s
         return rows
 
     await watch(fetch_rows, make_list_renderer(output, "queue"), interval, output, number=number)
@@ -200,11 +216,11 @@ async def watch_queues(
 
 def queue_definition(queue: QueueDescription) -> dict[str, Any]:
     """Return a queue's bindings, labels and settings, for JSON and for `format_queue_definition`."""
-    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
+    defaults = {key: setting.format(setting.default) for key, setting in QUEUE_SETTINGS.items()}
     return {
         "bindings": [
-            {"topic": b.topic, "filter": format_filter_as_options(b) or None}
-            for b in queue.bindings
+            {"topic": binding.topic, "filter": format_filter_as_options(binding) or None}
+            for binding in queue.bindings
         ],
         "labels": queue.labels,
         "settings": [
@@ -220,7 +236,7 @@ def queue_definition(queue: QueueDescription) -> dict[str, Any]:
 
 def format_queue_definition(content: dict[str, Any]) -> str:
     """Format a queue's bindings, labels and settings as tables. `content` is from `queue_definition`."""
-    labels = [{"label": k, "value": v} for k, v in content["labels"].items()]
+    labels = [{"label": name, "value": value} for name, value in content["labels"].items()]
     tables = content["bindings"], labels, content["settings"]
     return "\n\n".join(format_table(rows) for rows in tables if rows)
 

@@ -73,8 +73,8 @@ def format_filter_as_options(binding: Binding) -> str:
     """Return the command-line options that would create the binding's filter."""
     words = ["--key", binding.key] if binding.key else []
     for name, flag in _FLAGS_BY_FIELD.items():
-        for each in getattr(binding, name):
-            words += flag, _format_header_condition(each)
+        for condition in getattr(binding, name):
+            words += flag, _format_header_condition(condition)
     return printable(shlex.join(words))
 
 
@@ -89,16 +89,21 @@ def _parse_header_condition(text: str) -> HeaderCondition:
         case [name, "^=", value] if name:
             return HeaderCondition(name, prefix=os.fsencode(value))
         case [name, "~=", value] if name and value != "..":
-            number = r"(-?\d+(?:\.\d+)?(?:e[-+]?\d+)?)?"
-            if ends := re.fullmatch(rf"{number}\.\.{number}", value):
-                least, most = (float(each) if each else None for each in ends.groups())
-                return HeaderCondition(name, least=least, most=most)
+            number_pattern = r"(-?\d+(?:\.\d+)?(?:e[-+]?\d+)?)?"
+            if range_match := re.fullmatch(rf"{number_pattern}\.\.{number_pattern}", value):
+                minimum, maximum = (
+                    float(bound_text) if bound_text else None for bound_text in range_match.groups()
+                )
+                return HeaderCondition(name, least=minimum, most=maximum)
     raise CommandFailed(f"{text!r} is not a valid condition; use {_CONDITION_SYNTAX}", EXIT_USAGE)
 
 
-def _format_header_condition(each: HeaderCondition) -> str:
-    for sign, value in (("=", each.equals), ("^=", each.prefix)):
+def _format_header_condition(condition: HeaderCondition) -> str:
+    for sign, value in (("=", condition.equals), ("^=", condition.prefix)):
         if value is not None:
-            return f"{each.name}{sign}{printable(value)}"
-    ends = ["" if end is None else str(end).removesuffix(".0") for end in (each.least, each.most)]
-    return f"{each.name}~={'..'.join(ends)}" if any(ends) else each.name
+            return f"{condition.name}{sign}{printable(value)}"
+    bound_texts = [
+        "" if bound is None else str(bound).removesuffix(".0")
+        for bound in (condition.least, condition.most)
+    ]
+    return f"{condition.name}~={'..'.join(bound_texts)}" if any(bound_texts) else condition.name

@@ -83,28 +83,28 @@ def receive_messages(
     """
     if template is not None and output is ReceiveOutputFormat.JSON:
         raise CommandFailed("--format works with -o text, not with -o json", EXIT_USAGE)
-    decoding = DisplayDecoder(None if no_decode else partial(new_admin_client, target))
-    printer: Printer = partial(_message_json_line, decoding)
+    decoder = DisplayDecoder(None if no_decode else partial(new_admin_client, target))
+    printer: Printer = partial(_message_json_line, decoder)
     if output is ReceiveOutputFormat.TEXT:
-        printer = make_template_printer(template or r"%v\n", decoding)
+        printer = make_template_printer(template or r"%v\n", decoder)
 
     async def work() -> int:
         from streamlog.client import Queue
 
-        left = count
+        remaining_count = count
         async with (
-            decoding,
+            decoder,
             Queue(name=queue, **target.client_arguments(), policy=command_call_policy()) as source,
         ):
-            while left and (
-                taken := await _print_and_settle_batch(
-                    source, left, timeout, printer, decoding, then
+            while remaining_count and (
+                received_count := await _print_and_settle_batch(
+                    source, remaining_count, timeout, printer, decoder, then
                 )
             ):
-                left -= taken
+                remaining_count -= received_count
                 if then in (SettleAction.RELEASE, SettleAction.NACK):
                     break
-        return count - left
+        return count - remaining_count
 
     if not run_command(work(), target):
         typer.echo(f"no message is ready; see 'streamlog queue describe {queue}'", err=True)
@@ -117,28 +117,28 @@ async def _print_and_settle_batch(
     count: int,
     timeout_s: int,
     printer: Printer,
-    decoding: DisplayDecoder,
-    then: SettleAction,
+    decoder: DisplayDecoder,
+    settle_action: SettleAction,
 ) -> int:
     """Receive one batch of messages, print and settle them, and return how many there were."""
     count = min(count, RECEIVE_MESSAGES_MAX)
     messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
     try:
-        await decoding.load_schemas(messages)
+        await decoder.load_schemas(messages)
         sys.stdout.buffer.write(b"".join(map(printer, messages)))
         sys.stdout.buffer.flush()
     except (OSError, asyncio.CancelledError):
         await source.release(messages)
         raise
-    if not await getattr(source, then)(messages):
+    if not await getattr(source, settle_action)(messages):
         print_note("the leases had expired, so these messages may be delivered again")
     return len(messages)
 
 
-def _message_json_line(decoding: DisplayDecoder, message: Any) -> bytes:
+def _message_json_line(decoder: DisplayDecoder, message: Any) -> bytes:
     return (
         json_line(
-            {**record_json_fields(message, decoding), "deliveries": message.deliveries}
+            {**record_json_fields(message, decoder), "deliveries": message.deliveries}
         ).encode()
         + b"\n"
     )

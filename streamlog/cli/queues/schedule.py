@@ -115,24 +115,24 @@ def list_scheduled(
     async def fetch_pages(
         client: Client,
     ) -> tuple[list[ScheduledMessage], int, str, DisplayDecoder]:
-        found: list[ScheduledMessage] = []
+        fetched_messages: list[ScheduledMessage] = []
         token = ""
         while True:
-            limit = min(count - len(found), PAGE_MESSAGES_MAX)
+            limit = min(count - len(fetched_messages), PAGE_MESSAGES_MAX)
             page = await client.list_scheduled(topic, limit=limit, page_token=token)
-            found += page.messages
-            if not (token := page.next_page_token) or len(found) == count:
-                decoding = DisplayDecoder(None if no_decode else client.admin)
-                await decoding.load_schemas(found)
-                return found, page.total, page.problem, decoding
+            fetched_messages += page.messages
+            if not (token := page.next_page_token) or len(fetched_messages) == count:
+                decoder = DisplayDecoder(None if no_decode else client.admin)
+                await decoder.load_schemas(fetched_messages)
+                return fetched_messages, page.total, page.problem, decoder
 
-    found, total, problem, decoding = _run_with_client(target, fetch_pages)
+    scheduled_messages, total_count, problem, decoder = _run_with_client(target, fetch_pages)
     text = f"nothing is scheduled for {topic}"
-    if found:
-        rows = [_scheduled_message_row(each, decoding) for each in found]
-        text = f"{format_table(rows)}\n{len(found):,} of {format_count(total, 'message')}"
-    messages = [_scheduled_message_json(each, decoding) for each in found]
-    print_result(text, {"messages": messages, "total": total, "problem": problem}, output)
+    if scheduled_messages:
+        rows = [_scheduled_message_row(message, decoder) for message in scheduled_messages]
+        text = f"{format_table(rows)}\n{len(scheduled_messages):,} of {format_count(total_count, 'message')}"
+    messages = [_scheduled_message_json(message, decoder) for message in scheduled_messages]
+    print_result(text, {"messages": messages, "total": total_count, "problem": problem}, output)
     if problem:
         print_note(f"due messages are waiting: {problem}")
 
@@ -158,8 +158,8 @@ def reschedule_message(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Change a message's due time, unless it is too late."""
-    due = _parse_delay_or_due_time(delay, at)
-    if not _run_with_client(target, lambda client: client.reschedule(topic, id_, **due)):
+    due_arguments = _parse_delay_or_due_time(delay, at)
+    if not _run_with_client(target, lambda client: client.reschedule(topic, id_, **due_arguments)):
         raise _not_pending_error(topic, id_)
     print_result(f"moved {id_}", {"topic": topic, "id": id_}, output)
 
@@ -174,17 +174,21 @@ def _run_with_client(
     return run_command(work(), target)
 
 
-def _parse_delay_or_due_time(delay: str | None, at: str | None) -> dict[str, Any]:
-    if at is not None and delay is None:
-        if (at_ms := parse_time("--at", at)) < time.time() * 1_000:
-            raise CommandFailed(f"--at {at} has passed; --delay 0s is due at once", EXIT_USAGE)
+def _parse_delay_or_due_time(delay: str | None, due_time: str | None) -> dict[str, Any]:
+    if due_time is not None and delay is None:
+        if (at_ms := parse_time("--at", due_time)) < time.time() * 1_000:
+            raise CommandFailed(
+                f"--at {due_time} has passed; --delay 0s is due at once", EXIT_USAGE
+            )
         return {"at": at_ms}
-    if delay is None or at is not None:
+    if delay is None or due_time is not None:
         raise CommandFailed("give one of --delay and --at", EXIT_USAGE)
     delay_ms = parse_quantity(delay, "ms")
     if delay_ms is None or delay.isdigit() or not 0 <= delay_ms <= DELAY_MS_MAX:
-        why = f"--delay is {delay!r}; give 0s to {DELAY_DAYS_MAX}d, with a unit: ms, s, m, h or d"
-        raise CommandFailed(why, EXIT_USAGE)
+        error_message = (
+            f"--delay is {delay!r}; give 0s to {DELAY_DAYS_MAX}d, with a unit: ms, s, m, h or d"
+        )
+        raise CommandFailed(error_message, EXIT_USAGE)
     return {"delay": delay_ms / 1_000}
 
 
@@ -200,26 +204,28 @@ def _id_due_time_and_state(message: ScheduledMessage) -> dict[str, Any]:
     return {"id": message.id, "due_at_ms": message.due_at_ms, "state": state}
 
 
-def _scheduled_message_row(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
-    head = _id_due_time_and_state(message) | {"owner": printable(message.owner.encode()) or None}
+def _scheduled_message_row(message: ScheduledMessage, decoder: DisplayDecoder) -> dict[str, Any]:
+    leading_columns = _id_due_time_and_state(message) | {
+        "owner": printable(message.owner.encode()) or None
+    }
     if message.held_reason:
-        head["state"] = "held"
-    return head | {
+        leading_columns["state"] = "held"
+    return leading_columns | {
         name: printable(data[:SHOWN_BYTES]) + "..." * (len(data) > SHOWN_BYTES) if data else None
         for name, data in (
-            ("key", decoding.as_text(message.key)),
-            ("value", decoding.as_text(message.value)),
+            ("key", decoder.as_text(message.key)),
+            ("value", decoder.as_text(message.value)),
         )
     }
 
 
-def _scheduled_message_json(message: ScheduledMessage, decoding: DisplayDecoder) -> dict[str, Any]:
+def _scheduled_message_json(message: ScheduledMessage, decoder: DisplayDecoder) -> dict[str, Any]:
     return {
         **_id_due_time_and_state(message),
         "owner": message.owner,
         "held_reason": message.held_reason,
-        **decoding.as_json_fields("key", message.key),
-        **decoding.as_json_fields("value", message.value),
+        **decoder.as_json_fields("key", message.key),
+        **decoder.as_json_fields("value", message.value),
         "headers": [
             {"name": name, **bytes_as_json_field("value", value)} for name, value in message.headers
         ],

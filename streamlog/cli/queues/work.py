@@ -87,16 +87,18 @@ def run_workers(
 
     module, _, function = handler.partition(":")
     if module.endswith(".py") and function and not _module_exists(module):
-        meant = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")
-        why = f"{module!r} is a file name, not a module name; give {meant}:{function}"
-        raise CommandFailed(why, EXIT_USAGE)
+        suggested_module = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")
+        error_message = (
+            f"{module!r} is a file name, not a module name; give {suggested_module}:{function}"
+        )
+        raise CommandFailed(error_message, EXIT_USAGE)
     if not re.fullmatch(r"[\w.]+:[\w.]+", handler) or handler.startswith("."):
-        why = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
-        raise CommandFailed(why, EXIT_USAGE)
-    name = module.rpartition(".")[2] if queue is None else queue
-    assignment = WorkerProcessOptions(
+        error_message = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
+        raise CommandFailed(error_message, EXIT_USAGE)
+    queue_name = module.rpartition(".")[2] if queue is None else queue
+    worker_options = WorkerProcessOptions(
         target.client_arguments,
-        name,
+        queue_name,
         handler,
         concurrency,
         _parse_time_limit_s(time_limit),
@@ -108,9 +110,11 @@ def run_workers(
 
         async with new_admin_client(target) as admin:
             with suppress(PermissionDenied):  # If it may not receive either, the worker says so.
-                settings = (await admin.describe_queue(name)).settings
+                settings = (await admin.describe_queue(queue_name)).settings
                 if final and not settings.get("dead.letter.topic"):
-                    raise CommandFailed(f"--final needs a dead.letter.topic, and {name} has none")
+                    raise CommandFailed(
+                        f"--final needs a dead.letter.topic, and {queue_name} has none"
+                    )
 
     try:
         run_command(check_queue(), target)
@@ -118,19 +122,19 @@ def run_workers(
         if queue is None and not _module_exists(module):  # The queue's name has the same typo.
             raise no_module_error(module) from None
         raise
-    raise typer.Exit(WorkerSupervisor(assignment, processes, _print_status).run())
+    raise typer.Exit(WorkerSupervisor(worker_options, processes, _print_status).run())
 
 
 def _module_exists(module: str) -> bool:
     """Return whether a module can be found, without importing it and thereby running its code."""
-    first, *rest = module.split(".")
-    if not first.isidentifier():
+    top_level_name, *submodule_names = module.split(".")
+    if not top_level_name.isidentifier():
         return False
-    spec = PathFinder.find_spec(first, [str(Path.cwd())]) or find_spec(first)
-    for part in rest:
+    spec = PathFinder.find_spec(top_level_name, [str(Path.cwd())]) or find_spec(top_level_name)
+    for submodule_name in submodule_names:
         if spec is None or spec.submodule_search_locations is None:
             return False
-        spec = PathFinder.find_spec(part, list(spec.submodule_search_locations))
+        spec = PathFinder.find_spec(submodule_name, list(spec.submodule_search_locations))
     return spec is not None
 
 
@@ -140,10 +144,10 @@ def _parse_time_limit_s(time_limit: str | None) -> float | None:
     is_number = re.fullmatch(r"[0-9.]+", time_limit)
     limit_ms = parse_quantity(f"{time_limit}s" if is_number else time_limit, "ms")
     if limit_ms is None or not 0 < limit_ms <= TIME_LIMIT_DAYS_MAX * 86_400_000:
-        why = (
+        error_message = (
             f"--time-limit is {time_limit!r}; give 1ms to {TIME_LIMIT_DAYS_MAX}d, such as 30s or 5m"
         )
-        raise CommandFailed(why, EXIT_USAGE)
+        raise CommandFailed(error_message, EXIT_USAGE)
     return limit_ms / 1_000
 
 

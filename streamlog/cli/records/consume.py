@@ -136,8 +136,8 @@ def consume(
     In JSON, bytes that are not UTF-8 are encoded as base64 and marked with "value_encoding":
     "base64". Control characters are escaped on a terminal. A pipe receives them unchanged.
     """
-    names = list(dict.fromkeys(topics or []))
-    if not names and not pattern:
+    topic_names = list(dict.fromkeys(topics or []))
+    if not topic_names and not pattern:
         raise CommandFailed(
             "Missing argument 'TOPIC...'; see 'streamlog consume --help'", EXIT_USAGE
         )
@@ -147,18 +147,18 @@ def consume(
         raise CommandFailed(
             "--partition cannot be combined with --group, which assigns the partitions", EXIT_USAGE
         )
-    wanted = parse_position_range("--from", start or ("end" if group is None else "start"))
-    no_position = group_reset_policy(wanted) if group is not None else "earliest"
-    if exit_at_end and wanted.until is None:
-        wanted = PositionRange(wanted.start, PositionSpec("end"))
-    decoding = DisplayDecoder(
+    position_range = parse_position_range("--from", start or ("end" if group is None else "start"))
+    reset_policy = group_reset_policy(position_range) if group is not None else "earliest"
+    if exit_at_end and position_range.until is None:
+        position_range = PositionRange(position_range.start, PositionSpec("end"))
+    decoder = DisplayDecoder(
         None
         if no_decode or output is ConsumeOutputFormat.RAW
         else partial(new_admin_client, target)
     )
-    sink = StandardOutputSink(_choose_printer(output, template, decoding), decoding)
-    numbers = tuple(dict.fromkeys(partitions or ())) or None
-    choices = [PartitionSelection(name, numbers) for name in names]
+    sink = StandardOutputSink(_choose_printer(output, template, decoder), decoder)
+    partition_numbers = tuple(dict.fromkeys(partitions or ())) or None
+    selections = [PartitionSelection(name, partition_numbers) for name in topic_names]
 
     async def read_range() -> int:
         from streamlog.client import Consumer
@@ -168,37 +168,42 @@ def consume(
             Consumer(
                 **target.client_arguments(),
                 # A bounded range must be read completely. An unbounded read skips deleted records.
-                below_start="earliest" if wanted.until is None else "error",
+                below_start="earliest" if position_range.until is None else "error",
                 on_reset=note_deleted_records,
                 rack=rack,
                 policy=command_call_policy(),
             ) as consumer,
             new_admin_client(target) as admin,
-            decoding,
+            decoder,
         ):
-            reading = RangeConsumeRun(consumer, admin, choices)
-            await reading.assign_range(
-                wanted, lambda: Consumer(**target.client_arguments(), policy=command_call_policy())
+            consume_run = RangeConsumeRun(consumer, admin, selections)
+            await consume_run.assign_range(
+                position_range,
+                lambda: Consumer(**target.client_arguments(), policy=command_call_policy()),
             )
-            if wanted.until is None and wanted.start == PositionSpec("end") and sys.stdout.isatty():
+            if (
+                position_range.until is None
+                and position_range.start == PositionSpec("end")
+                and sys.stdout.isatty()
+            ):
                 typer.echo(
                     "waiting for new records (--from start shows the existing ones)", err=True
                 )
-            return await reading.copy_to(sink, count)
+            return await consume_run.copy_to(sink, count)
 
     async def read_as_member() -> int:
         from streamlog.client import Consumer
         from streamlog.tools.records.group_consuming import GroupConsumeRun
 
         async with (
-            decoding,
+            decoder,
             Consumer(
                 **target.client_arguments(),
                 group=group,
-                topics=names,
+                topics=topic_names,
                 pattern=pattern,
                 rack=rack,
-                no_position=no_position,
+                no_position=reset_policy,
                 below_start="earliest",
                 on_reset=note_deleted_records,
                 on_assigned=partial(note_assignment_change, "reads"),
@@ -212,18 +217,18 @@ def consume(
                 sink, count
             )
 
-    printed = run_command(read_range() if group is None else read_as_member(), target)
-    if not printed and sys.stderr.isatty():
-        none = (
+    printed_count = run_command(read_range() if group is None else read_as_member(), target)
+    if not printed_count and sys.stderr.isatty():
+        empty_text = (
             "no records in that range"
             if group is None
             else "no records that the group has not read"
         )
-        typer.echo(none, err=True)
+        typer.echo(empty_text, err=True)
 
 
 def _choose_printer(
-    output: ConsumeOutputFormat, template: str | None, decoding: DisplayDecoder
+    output: ConsumeOutputFormat, template: str | None, decoder: DisplayDecoder
 ) -> Printer:
     """Return the printer that the options select. Raises CommandFailed."""
     if (
@@ -235,12 +240,12 @@ def _choose_printer(
         raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)
     match output:
         case ConsumeOutputFormat.JSON:
-            return with_terminal_escaping(partial(format_record_as_json, decoding=decoding))
+            return with_terminal_escaping(partial(format_record_as_json, decoding=decoder))
         case ConsumeOutputFormat.RAW:
             return with_terminal_escaping(format_raw_value)
         case ConsumeOutputFormat.TEXT:
             return make_template_printer(
-                DEFAULT_TEMPLATE if template is None else template, decoding
+                DEFAULT_TEMPLATE if template is None else template, decoder
             )
 
 

@@ -64,9 +64,16 @@ class DisplayDecoder:
         """Fetch the schemas of these records or messages."""
         if self._admin_factory is None:
             return
-        parts = (map(attrgetter(part), records) for part in self.record_fields_to_decode)
-        found = [data for part in parts for data in part if data and not data[0]]
-        if not found:
+        values_per_field = (
+            map(attrgetter(field_name), records) for field_name in self.record_fields_to_decode
+        )
+        encoded_values = [
+            data
+            for field_values in values_per_field
+            for data in field_values
+            if data and not data[0]
+        ]
+        if not encoded_values:
             return
         if self._decoder is None:
             from streamlog.client.schemas.cache import SchemaCache
@@ -74,7 +81,7 @@ class DisplayDecoder:
 
             self._admin = self._admin_factory()
             self._decoder = LenientDecoder(SchemaCache(self._admin))
-        await self._decoder.load(found)
+        await self._decoder.load(encoded_values)
 
     def as_text(self, data: bytes | None) -> bytes | None:
         """Decode a key or value with its schema, for printing as text.
@@ -82,19 +89,19 @@ class DisplayDecoder:
         A decoded string is returned as UTF-8, and any other decoded value as JSON. Data that cannot be
         decoded is returned unchanged.
         """
-        if self._decoder is None or (decoded := self._try_decode(data)) is None:
+        if self._decoder is None or (decode_result := self._try_decode(data)) is None:
             return data
-        if isinstance(decoded.value, str):
-            return decoded.value.encode(errors="backslashreplace")
-        return to_json_bytes(decoded.value)
+        if isinstance(decode_result.value, str):
+            return decode_result.value.encode(errors="backslashreplace")
+        return to_json_bytes(decode_result.value)
 
     def as_json(self, data: bytes | None) -> bytes:
         """Decode a key or value with its schema, and return it as JSON.
 
         Data that cannot be decoded becomes a JSON string, and None becomes null.
         """
-        if decoded := self._try_decode(data):
-            return to_json_bytes(decoded.value)
+        if decode_result := self._try_decode(data):
+            return to_json_bytes(decode_result.value)
         return to_json_bytes(None if data is None else data.decode(errors="replace"))
 
     def as_json_fields(self, name: str, data: bytes | None) -> dict[str, Any]:
@@ -102,11 +109,15 @@ class DisplayDecoder:
 
         Decoded data is accompanied by its schema id and by its original bytes in base64.
         """
-        if self._decoder is None or data is None or (decoded := self._try_decode(data)) is None:
+        if (
+            self._decoder is None
+            or data is None
+            or (decode_result := self._try_decode(data)) is None
+        ):
             return bytes_as_json_field(name, data)
         return {
-            name: decoded.value,
-            f"{name}_schema_id": decoded.schema_id,
+            name: decode_result.value,
+            f"{name}_schema_id": decode_result.schema_id,
             f"{name}_base64": base64.b64encode(data).decode(),
         }
 
@@ -115,16 +126,16 @@ class DisplayDecoder:
 
         A decoding error is reported to the user only once for each schema id.
         """
-        found: Any = self._decoder and self._decoder.decode(data)
-        if not hasattr(found, "problem"):
-            return found  # type: ignore[no-any-return]
+        decode_result: Any = self._decoder and self._decoder.decode(data)
+        if not hasattr(decode_result, "problem"):
+            return decode_result  # type: ignore[no-any-return]
         # An unknown id usually means a binary value, so only a terminal gets a note about it.
-        is_news = found.schema_id not in self._reported_schema_ids and (
-            not found.is_unknown or sys.stderr.isatty()
+        should_report = decode_result.schema_id not in self._reported_schema_ids and (
+            not decode_result.is_unknown or sys.stderr.isatty()
         )
-        if is_news and len(self._reported_schema_ids) < NOTES_MAX:
-            self._reported_schema_ids.add(found.schema_id)
-            print_note(f"a key or a value is printed as it is stored. {found.problem}")
+        if should_report and len(self._reported_schema_ids) < NOTES_MAX:
+            self._reported_schema_ids.add(decode_result.schema_id)
+            print_note(f"a key or a value is printed as it is stored. {decode_result.problem}")
         return None
 
 

@@ -143,21 +143,23 @@ class InputOptions:
         Raises:
             CommandFailed: An option is wrong, or options contradict each other.
         """
-        form = (self.template or "").lower()
-        self._check_option_conflicts(form)
-        if form in _CSV_FORMATS:
+        input_format = (self.template or "").lower()
+        self._check_option_conflicts(input_format)
+        if input_format in _CSV_FORMATS:
             from streamlog.tools.record_formats.csv_input import CsvInput
 
-            table = CsvInput(self._csv_options(form), self._key_and_timestamp_fields(note), note)
-            return table, table.parse
+            csv_input = CsvInput(
+                self._csv_options(input_format), self._key_and_timestamp_fields(note), note
+            )
+            return csv_input, csv_input.parse
         splitter: InputSplitter
         parse: Parser
-        if form in _JSON_FORMATS:
+        if input_format in _JSON_FORMATS:
             from streamlog.tools.record_formats.json_input import JsonInput
 
             fields = self._key_and_timestamp_fields(note)
-            are_records = False if fields.names else _JSON_FORMATS[form]
-            splitter = objects = JsonInput(
+            are_records = False if fields.names else _JSON_FORMATS[input_format]
+            splitter = json_input = JsonInput(
                 fields,
                 note,
                 encoding=self.encoding,
@@ -165,15 +167,21 @@ class InputOptions:
                 are_records=are_records,
                 encoded=self.encoded,
             )
-            parse = objects.parse
+            parse = json_input.parse
         else:
             parse = self._line_parser()
-            windows = _has_windows_line_endings(self.template, source)
-            splitter = LineSplitter(note, encoding=self.encoding, windows=windows, raw=self.raw)
-            suggested = file and _FORMATS_BY_SUFFIX.get(file.suffix.lower())
-            if suggested and not self._given_flags("template", "key_separator", "raw"):
-                how = "read as one value" if "value" in self.encoded else "stored as it is"
-                note(f"each line of {file} is {how}; -f {suggested} reads its fields")
+            has_windows_endings = _has_windows_line_endings(self.template, source)
+            splitter = LineSplitter(
+                note, encoding=self.encoding, windows=has_windows_endings, raw=self.raw
+            )
+            suggested_format = file and _FORMATS_BY_SUFFIX.get(file.suffix.lower())
+            if suggested_format and not self._given_flags("template", "key_separator", "raw"):
+                line_treatment = (
+                    "read as one value" if "value" in self.encoded else "stored as it is"
+                )
+                note(
+                    f"each line of {file} is {line_treatment}; -f {suggested_format} reads its fields"
+                )
         if self.null is not None:
             parse = parser.with_null_marker(parse, os.fsencode(self.null))
         return splitter, parse
@@ -186,28 +194,32 @@ class InputOptions:
             if getattr(self, name) is not None and getattr(self, name) is not False
         ]
 
-    def _check_option_conflicts(self, form: str) -> None:
-        if form and "%" not in form and form not in (*_CSV_FORMATS, *_JSON_FORMATS):
+    def _check_option_conflicts(self, input_format: str) -> None:
+        if (
+            input_format
+            and "%" not in input_format
+            and input_format not in (*_CSV_FORMATS, *_JSON_FORMATS)
+        ):
             raise _usage_error(
                 f"--format {self.template!r} is unknown; use {', '.join([*_CSV_FORMATS, *_JSON_FORMATS])}, or a"
                 r" template such as '%k\t%v\n'"
             )
         for names in (("raw", "encoding"), ("key", "key_separator", "template")):
-            if len(given := self._given_flags(*names)) > 1:
-                raise _usage_error(f"{' and '.join(given)} exclude each other")
-        of_tables = self._given_flags(
+            if len(given_flags := self._given_flags(*names)) > 1:
+                raise _usage_error(f"{' and '.join(given_flags)} exclude each other")
+        csv_flags = self._given_flags(
             "delimiter", "columns", "skip_lines", "decimal_mark", "column_type"
         )
-        if of_tables and form not in _CSV_FORMATS:
-            raise _usage_error(f"{of_tables[0]} needs -f csv")
-        if self.raw and form in _CSV_FORMATS:
-            raise _usage_error(f"--raw and -f {form} exclude each other")
-        of_fields = self._given_flags("key_field", "timestamp_field")
-        if of_fields and form not in (*_CSV_FORMATS, "json", "json-values"):
-            raise _usage_error(f"{of_fields[0]} needs -f csv, -f json or -f json-values")
-        of_times = self._given_flags("timestamp_format", "time_zone")
-        if of_times and self.timestamp_field is None:
-            raise _usage_error(f"{of_times[0]} needs --timestamp-field")
+        if csv_flags and input_format not in _CSV_FORMATS:
+            raise _usage_error(f"{csv_flags[0]} needs -f csv")
+        if self.raw and input_format in _CSV_FORMATS:
+            raise _usage_error(f"--raw and -f {input_format} exclude each other")
+        field_flags = self._given_flags("key_field", "timestamp_field")
+        if field_flags and input_format not in (*_CSV_FORMATS, "json", "json-values"):
+            raise _usage_error(f"{field_flags[0]} needs -f csv, -f json or -f json-values")
+        time_flags = self._given_flags("timestamp_format", "time_zone")
+        if time_flags and self.timestamp_field is None:
+            raise _usage_error(f"{time_flags[0]} needs --timestamp-field")
 
     def _line_parser(self) -> Parser:
         if self.separator is not None:
@@ -229,14 +241,14 @@ class InputOptions:
             self.key_field, times, time_is_optional=self.timestamp is not None
         )
 
-    def _csv_options(self, form: str) -> CsvOptions:
+    def _csv_options(self, input_format: str) -> CsvOptions:
         from streamlog.tools.record_formats.csv_cells import ColumnType
         from streamlog.tools.record_formats.csv_input import CsvOptions
 
-        delimiter = _CSV_FORMATS[form]
+        delimiter = _CSV_FORMATS[input_format]
         if self.delimiter is not None:
-            written = r"\t" if self.delimiter == "tab" else self.delimiter
-            delimiter = os.fsdecode(unescape("--delimiter", written))
+            delimiter_text = r"\t" if self.delimiter == "tab" else self.delimiter
+            delimiter = os.fsdecode(unescape("--delimiter", delimiter_text))
             if len(delimiter) != 1 or not delimiter.isascii() or delimiter in '"\r\n ':
                 raise _usage_error(
                     f"--delimiter {self.delimiter!r} is not allowed; give one ASCII character such as"
@@ -255,9 +267,9 @@ class InputOptions:
         for text in self.column_type or ():
             name, _, kind = text.rpartition("=")
             if not name or kind not in list(ColumnType):
-                allowed = ", ".join(ColumnType)
+                allowed_types = ", ".join(ColumnType)
                 raise _usage_error(
-                    f"--column-type {text!r} is not NAME=TYPE; the types are {allowed}"
+                    f"--column-type {text!r} is not NAME=TYPE; the types are {allowed_types}"
                 )
             types[name] = ColumnType(kind)
         return CsvOptions(

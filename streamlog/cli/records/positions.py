@@ -42,14 +42,17 @@ _OFFSET_RANGE: Final = re.compile(
 
 def parse_position_range(option: str, text: str, now_ms: int | None = None) -> PositionRange:
     """Parse the value of `--from`. Relative times count from `now_ms`. Raises CommandFailed."""
-    split = _OFFSET_RANGE.fullmatch(text) or _RANGE_WITH_END.fullmatch(text)
-    start = parse_position_option(option, split[1] if split else text, now_ms)
-    until = parse_position_option(option, split[2], now_ms) if split else None
-    if until is not None and (
-        until.kind == "start" or (until.kind == start.kind and until.number < start.number)
+    range_match = _OFFSET_RANGE.fullmatch(text) or _RANGE_WITH_END.fullmatch(text)
+    start_position = parse_position_option(option, range_match[1] if range_match else text, now_ms)
+    end_position = parse_position_option(option, range_match[2], now_ms) if range_match else None
+    if end_position is not None and (
+        end_position.kind == "start"
+        or (
+            end_position.kind == start_position.kind and end_position.number < start_position.number
+        )
     ):
         raise CommandFailed(f"{option} {text!r} ends before it begins", EXIT_USAGE)
-    return PositionRange(start, until)
+    return PositionRange(start_position, end_position)
 
 
 def parse_position_option(option: str, text: str, now_ms: int | None = None) -> PositionSpec:
@@ -65,21 +68,21 @@ def parse_time(option: str, text: str, now_ms: int | None = None) -> int:
     return _parse_with_local_time(parse_time_ms, option, text, now_ms)
 
 
-def group_reset_policy(wanted: PositionRange) -> ResetPolicy:
+def group_reset_policy(position_range: PositionRange) -> ResetPolicy:
     """Convert `--from` into a consumer group's reset policy, for partitions without a committed offset.
 
     Raises CommandFailed for a position that a consumer group cannot use.
     """
-    place = wanted.start
+    start_position = position_range.start
     now_ms = time.time_ns() // 1_000_000
-    if wanted.until is None:
-        match place.kind:
+    if position_range.until is None:
+        match start_position.kind:
             case "start":
                 return "earliest"
             case "end":
                 return "latest"
-            case "time" if place.number <= now_ms:
-                return timedelta(milliseconds=now_ms - place.number)
+            case "time" if start_position.number <= now_ms:
+                return timedelta(milliseconds=now_ms - start_position.number)
             case _:
                 pass
     raise CommandFailed(
@@ -94,10 +97,10 @@ def _parse_with_local_time(
     read: Callable[[str, str, int, AddTimeZone], _Read], option: str, text: str, now_ms: int | None
 ) -> _Read:
     def local(moment: datetime) -> datetime:
-        here = moment.astimezone()
-        local_time = f"{here.isoformat()} ({here.tzname()})"
+        local_moment = moment.astimezone()
+        local_time = f"{local_moment.isoformat()} ({local_moment.tzname()})"
         typer.echo(f"note: {text.removeprefix('@')} is taken as local time: {local_time}", err=True)
-        return here
+        return local_moment
 
     try:
         return read(option, text, time.time_ns() // 1_000_000 if now_ms is None else now_ms, local)

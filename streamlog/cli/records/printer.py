@@ -54,25 +54,26 @@ def with_terminal_escaping(printer: Printer) -> Printer:
     return lambda record: escape_multiline_text(printer(record)).encode()
 
 
-def make_template_printer(template: str, decoding: DisplayDecoder | None = None) -> Printer:
+def make_template_printer(template: str, decoder: DisplayDecoder | None = None) -> Printer:
     """Return a function that formats a record according to a `--format` template.
 
     The template's literal text is not escaped, so it can set terminal colours. This also tells
-    `decoding` whether the template needs keys and values decoded. Raises CommandFailed if the template
+    `decoder` whether the template needs keys and values decoded. Raises CommandFailed if the template
     is invalid.
     """
-    pieces = parse_template(_FORMAT_FLAG, template, TEMPLATE_FIELDS)
-    decoding = decoding or DisplayDecoder()
-    decoding.record_fields_to_decode = [
-        part
-        for part in ("key", "value")
-        if {TemplateField(part[0]), TemplateField(part[0], "json")} & set(pieces)
+    template_pieces = parse_template(_FORMAT_FLAG, template, TEMPLATE_FIELDS)
+    decoder = decoder or DisplayDecoder()
+    decoder.record_fields_to_decode = [
+        field_name
+        for field_name in ("key", "value")
+        if {TemplateField(field_name[0]), TemplateField(field_name[0], "json")}
+        & set(template_pieces)
     ]
     writers = [
-        _make_template_piece_printer(piece, decoding)
-        if isinstance(piece, TemplateLiteral)
-        else with_terminal_escaping(_make_template_piece_printer(piece, decoding))
-        for piece in pieces
+        _make_template_piece_printer(template_piece, decoder)
+        if isinstance(template_piece, TemplateLiteral)
+        else with_terminal_escaping(_make_template_piece_printer(template_piece, decoder))
+        for template_piece in template_pieces
     ]
     if len(writers) == 1:
         return writers[0]
@@ -94,15 +95,15 @@ def format_record_as_json(record: ConsumerRecord, decoding: DisplayDecoder = _NO
     return to_json_bytes(record_json_fields(record, decoding)) + b"\n"
 
 
-def record_json_fields(record: ConsumerRecord, decoding: DisplayDecoder) -> dict[str, Any]:
+def record_json_fields(record: ConsumerRecord, decoder: DisplayDecoder) -> dict[str, Any]:
     """Return the fields of a record's JSON object."""
     return {
         "topic": record.topic,
         "partition": record.partition,
         "offset": record.offset,
         "timestamp_ms": record.timestamp_ms,
-        **decoding.as_json_fields("key", record.key),
-        **decoding.as_json_fields("value", record.value),
+        **decoder.as_json_fields("key", record.key),
+        **decoder.as_json_fields("value", record.value),
         "headers": [
             {"name": name, **bytes_as_json_field("value", value)} for name, value in record.headers
         ],
@@ -120,23 +121,25 @@ _PLAIN_FIELD_PRINTERS: Final[Mapping[str, Printer]] = {
 """The template fields that take no argument in braces."""
 
 
-def _make_template_piece_printer(piece: TemplatePiece, decoding: DisplayDecoder) -> Printer:
-    if isinstance(piece, TemplateLiteral):
-        text = piece.text
+def _make_template_piece_printer(template_piece: TemplatePiece, decoder: DisplayDecoder) -> Printer:
+    if isinstance(template_piece, TemplateLiteral):
+        text = template_piece.text
         return lambda _record: text
-    if piece.argument is not None and piece.letter not in "Tkvh":
-        raise CommandFailed(f"{_FORMAT_FLAG}: {piece} takes no argument in braces", EXIT_USAGE)
-    match piece.letter:
+    if template_piece.argument is not None and template_piece.letter not in "Tkvh":
+        raise CommandFailed(
+            f"{_FORMAT_FLAG}: {template_piece} takes no argument in braces", EXIT_USAGE
+        )
+    match template_piece.letter:
         case "T":
-            return _make_timestamp_printer(piece)
+            return _make_timestamp_printer(template_piece)
         case "k":
-            encode = _key_or_value_encoder(piece, decoding)
+            encode = _key_or_value_encoder(template_piece, decoder)
             return lambda record: encode(record.key)
         case "v":
-            encode = _key_or_value_encoder(piece, decoding)
+            encode = _key_or_value_encoder(template_piece, decoder)
             return lambda record: encode(record.value)
         case "h":
-            return _make_headers_printer(piece.argument)
+            return _make_headers_printer(template_piece.argument)
         case "i":
             numbers = count(1)
             return lambda _record: b"%d" % next(numbers)
@@ -144,12 +147,16 @@ def _make_template_piece_printer(piece: TemplatePiece, decoding: DisplayDecoder)
             return _PLAIN_FIELD_PRINTERS[letter]
 
 
-def _make_timestamp_printer(piece: TemplateField) -> Printer:
+def _make_timestamp_printer(template_field: TemplateField) -> Printer:
     """Return a printer for the timestamp in UTC. An out-of-range time is printed as a number."""
-    form = None if piece.argument is None else os.fsdecode(unescape(_FORMAT_FLAG, piece.argument))
-    if form in {None, "ms"}:
+    time_format = (
+        None
+        if template_field.argument is None
+        else os.fsdecode(unescape(_FORMAT_FLAG, template_field.argument))
+    )
+    if time_format in {None, "ms"}:
         return lambda record: b"%d" % record.timestamp_ms
-    if form == "s":
+    if time_format == "s":
         return lambda record: b"%d" % (record.timestamp_ms // 1_000)
 
     def write(record: ConsumerRecord) -> bytes:
@@ -157,28 +164,28 @@ def _make_timestamp_printer(piece: TemplateField) -> Printer:
             moment = _EPOCH + timedelta(milliseconds=record.timestamp_ms)
         except OverflowError:
             return b"%d" % record.timestamp_ms
-        if form == "iso":
+        if time_format == "iso":
             return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z").encode()
-        return os.fsencode(moment.strftime(form or ""))
+        return os.fsencode(moment.strftime(time_format or ""))
 
     return write
 
 
 def _key_or_value_encoder(
-    piece: TemplateField, decoding: DisplayDecoder
+    template_field: TemplateField, decoder: DisplayDecoder
 ) -> Callable[[bytes | None], bytes]:
-    match piece.argument:
+    match template_field.argument:
         case None:
-            return lambda value: decoding.as_text(value) or b""
+            return lambda value: decoder.as_text(value) or b""
         case "hex":
             return lambda value: (value or b"").hex().encode()
         case "base64":
             return lambda value: base64.b64encode(value or b"")
         case "json":
-            return decoding.as_json
+            return decoder.as_json
         case _:
             raise CommandFailed(
-                f"{_FORMAT_FLAG}: {piece} has an unknown encoding; use hex, base64 or json",
+                f"{_FORMAT_FLAG}: {template_field} has an unknown encoding; use hex, base64 or json",
                 EXIT_USAGE,
             )
 
@@ -187,16 +194,21 @@ def _make_headers_printer(argument: str | None) -> Printer:
     if argument is not None and "%" not in argument:
         name = argument
         return lambda record: b",".join(
-            [value or b"" for each, value in record.headers if each == name]
+            [value or b"" for header_name, value in record.headers if header_name == name]
         )
     template = "%k=%v" if argument is None else argument
-    pieces = parse_template(f"{_FORMAT_FLAG} %h{{…}}", template, _HEADER_TEMPLATE_FIELDS)
-    writers = [_make_template_piece_printer(piece, _NO_DECODING) for piece in pieces]
+    template_pieces = parse_template(f"{_FORMAT_FLAG} %h{{…}}", template, _HEADER_TEMPLATE_FIELDS)
+    writers = [
+        _make_template_piece_printer(template_piece, _NO_DECODING)
+        for template_piece in template_pieces
+    ]
     separator = b"," if argument is None else b""
 
     def write(record: ConsumerRecord) -> bytes:
         headers: list[Any] = [_Header(name.encode(), value) for name, value in record.headers]
-        return separator.join([b"".join([each(header) for each in writers]) for header in headers])
+        return separator.join(
+            [b"".join([writer(header) for writer in writers]) for header in headers]
+        )
 
     return write
 

@@ -199,7 +199,7 @@ def produce(
     -o json prints a summary. With --report, it prints one line of JSON per record instead.
     """
     headers = [parse_header(text) for text in header or []]
-    stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
+    timestamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
     if from_line > 1 and from_object > 1:
         raise CommandFailed("--from-line and --from-object exclude each other", EXIT_USAGE)
     schemas = (schema_options.for_key(), schema_options.for_value())
@@ -220,18 +220,22 @@ def produce(
         skip_lines=skip_lines,
         decimal_mark=decimal_mark,
         column_type=column_type or None,
-        encoded=[each.part for each in schemas if each.subject is not None],
+        encoded=[
+            schema_choice.part for schema_choice in schemas if schema_choice.subject is not None
+        ],
     )
     source = open_input(file)
     splitter, parse = options.build_splitter_and_parser(source, file, print_note)
-    if headers or partition is not None or stamp_ms is not None:
-        parse = parser.with_defaults(parse, headers, partition, stamp_ms)
+    if headers or partition is not None or timestamp_ms is not None:
+        parse = parser.with_defaults(parse, headers, partition, timestamp_ms)
     if os.isatty(source):
         echo(
             "reading from the terminal: each line becomes a record; Ctrl-D ends the input", err=True
         )
 
-    shown = sys.stderr.isatty() and not sys.stdin.isatty() and not (report and sys.stdout.isatty())
+    should_show_progress = (
+        sys.stderr.isatty() and not sys.stdin.isatty() and not (report and sys.stdout.isatty())
+    )
 
     async def work() -> None:
         from streamlog.client import Producer
@@ -240,7 +244,7 @@ def produce(
         logging.getLogger("streamlog.client").addHandler(
             EventNoteHandler(print_note, "timestamps_look_like_seconds", "records_expired_already")
         )
-        progress = ProgressDisplay(shown=shown)
+        progress = ProgressDisplay(shown=should_show_progress)
         pacer = None if rate is None else Pacer(rate, asyncio.get_running_loop().time)
         async with (
             Producer(
@@ -255,19 +259,21 @@ def produce(
             writer = await producer.writer(topic)  # Fail on an unknown topic before reading.
             if partition is not None:
                 writer.queue_of(partition)
-            complete = parse
+            parse_and_encode = parse
             if options.encoded:
                 from streamlog.tools.record_formats.schema_input import with_schema_encoding
 
-                of_key, of_value = [await each.fetch_serializer(target) for each in schemas]
-                complete = with_schema_encoding(
-                    parse, of_key, of_value, is_table=options.is_csv_or_tsv
+                key_serializer, value_serializer = [
+                    await schema_choice.fetch_serializer(target) for schema_choice in schemas
+                ]
+                parse_and_encode = with_schema_encoding(
+                    parse, key_serializer, value_serializer, is_table=options.is_csv_or_tsv
                 )
-            production = ProduceRun(
+            produce_run = ProduceRun(
                 producer,
                 writer,
                 splitter,
-                complete,
+                parse_and_encode,
                 progress,
                 separator=options.separator,
                 start=("object", from_object) if from_object > 1 else ("line", from_line),
@@ -276,11 +282,11 @@ def produce(
                 note=print_note,
             )
             try:
-                await production.send_all(read_lines(source, splitter))
-            except ProduceInterrupted as end:
-                echo(end.message, err=True)
-                raise typer.Exit(end.exit_code) from None
-        echo(production.describe_outcome() + _throughput_text(progress), err=True)
+                await produce_run.send_all(read_lines(source, splitter))
+            except ProduceInterrupted as interruption:
+                echo(interruption.message, err=True)
+                raise typer.Exit(interruption.exit_code) from None
+        echo(produce_run.describe_outcome() + _throughput_text(progress), err=True)
 
     run_command(work(), target, missing_topic=f"'streamlog topic create {topic}' creates it")
 

@@ -38,12 +38,16 @@ class ProduceReport:
         else:
             self._stored_count += 1
             offset = metadata.offset
-            records, first, last = self._offset_ranges_by_partition.get(
+            record_count, first_offset, last_offset = self._offset_ranges_by_partition.get(
                 metadata.partition, (0, offset, offset)
             )
-            first = min(first, offset) if first >= 0 else offset
-            last = max(last, offset)
-            self._offset_ranges_by_partition[metadata.partition] = (records + 1, first, last)
+            first_offset = min(first_offset, offset) if first_offset >= 0 else offset
+            last_offset = max(last_offset, offset)
+            self._offset_ranges_by_partition[metadata.partition] = (
+                record_count + 1,
+                first_offset,
+                last_offset,
+            )
         if self._prints_each_record:
             if not self._pending_lines:
                 # Many acknowledgements arrive together, and are written together.
@@ -106,11 +110,11 @@ class ProduceReport:
             "partitions": [
                 {
                     "partition": partition,
-                    "records": records,
-                    "first_offset": first,
-                    "last_offset": last,
+                    "records": record_count,
+                    "first_offset": first_offset,
+                    "last_offset": last_offset,
                 }
-                for partition, (records, first, last) in sorted(
+                for partition, (record_count, first_offset, last_offset) in sorted(
                     self._offset_ranges_by_partition.items()
                 )
             ],

@@ -79,8 +79,8 @@ async def list_versions(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """List the versions of a subject."""
-    found = await admin.list_subject_versions(subject, include_deleted=deleted)
-    print_rows(list(map(asdict, found)), output, none="")
+    versions = await admin.list_subject_versions(subject, include_deleted=deleted)
+    print_rows(list(map(asdict, versions)), output, none="")
 
 
 async def get_schema(
@@ -108,11 +108,11 @@ async def get_schema(
         schema = await admin.get_schema(schema_id)
         content = {"schema_id": schema_id, "schema": asdict(schema)}
     else:
-        found = await admin.get_subject_version(
+        subject_version = await admin.get_subject_version(
             subject, version or "latest", include_deleted=deleted
         )
-        schema = found.schema
-        content = asdict(found)
+        schema = subject_version.schema
+        content = asdict(subject_version)
     print_result(schema.text.removesuffix("\n"), content, output)
 
 
@@ -133,10 +133,10 @@ async def register_schema(
     TOPIC-value, or TOPIC-key for keys.
     """
     schema = _load_schema_definition(file, schema_type, references)
-    added = await admin.register_schema(subject, schema, normalize=normalize)
-    text = f"the schema is version {added.version} of {subject}, with the id {added.schema_id}"
-    print_result(text, asdict(added), output)
-    if subject.endswith("-key") and added.version > 1:
+    registered_version = await admin.register_schema(subject, schema, normalize=normalize)
+    text = f"the schema is version {registered_version.version} of {subject}, with the id {registered_version.schema_id}"
+    print_result(text, asdict(registered_version), output)
+    if subject.endswith("-key") and registered_version.version > 1:
         print_note(
             "each version of a key schema gives the same key other bytes, and often another"
             " partition; tombstones, compaction and 'streamlog topic erase' miss the records whose"
@@ -193,15 +193,26 @@ async def delete_subject(
     The deletion is soft by default, so consumers can still get the schemas by their ids.
     """
     remove = partial(admin.delete_subject, subject, version=version, permanent=permanent)
-    how = "permanently delete" if permanent else "soft-delete"
-    numbers = await remove(validate_only=True)
+    verb = "permanently delete" if permanent else "soft-delete"
+    version_numbers = await remove(validate_only=True)
     if not dry_run:
-        what = f"version {version}" if version else format_count(len(numbers), "version")
-        await confirm(f"{how} {what} of {subject} at {target.bootstrap}?", yes=yes)
-        numbers = await remove()
-    done = f"would {how}" if dry_run else f"{how}d"
-    content = {"subject": subject, "versions": numbers, "permanent": permanent, "dry_run": dry_run}
-    print_result(f"{done} {format_count(len(numbers), 'version')} of {subject}", content, output)
+        versions_text = (
+            f"version {version}" if version else format_count(len(version_numbers), "version")
+        )
+        await confirm(f"{verb} {versions_text} of {subject} at {target.bootstrap}?", yes=yes)
+        version_numbers = await remove()
+    result_verb = f"would {verb}" if dry_run else f"{verb}d"
+    content = {
+        "subject": subject,
+        "versions": version_numbers,
+        "permanent": permanent,
+        "dry_run": dry_run,
+    }
+    print_result(
+        f"{result_verb} {format_count(len(version_numbers), 'version')} of {subject}",
+        content,
+        output,
+    )
 
 
 async def show_or_set_config(
@@ -278,7 +289,7 @@ async def _hint_if_subject_unknown(admin: Admin, subject: str) -> str:
         await admin.list_subject_versions(subject)
     except SchemaUnknown:
         return unknown_name_hint(
-            "schema", subject, [each.subject for each in await admin.list_subjects()]
+            "schema", subject, [listing.subject for listing in await admin.list_subjects()]
         )
     except PermissionDenied:
         pass  # The command itself may need another permission than DESCRIBE.
@@ -292,24 +303,30 @@ def _load_schema_definition(
 
     if not (schema_type := schema_type or _TYPES_BY_SUFFIX.get(Path(file).suffix.lower(), "")):
         raise CommandFailed("give --type AVRO, --type PROTOBUF or --type JSON", EXIT_USAGE)
-    found = []
+    parsed_references = []
     for text in references or ():
-        if not (parts := re.fullmatch(r"(.+?)=(.+?)(?::([0-9]{1,10}))?", text)):
-            why = f"--reference {text!r} is not NAME=SUBJECT or NAME=SUBJECT:VERSION"
-            raise CommandFailed(why, EXIT_USAGE)
-        found.append(SchemaReference(parts[1], parts[2], int(parts[3]) if parts[3] else None))
-    return SchemaDefinition(_read_schema_file(file), schema_type, tuple(found))
+        if not (reference_match := re.fullmatch(r"(.+?)=(.+?)(?::([0-9]{1,10}))?", text)):
+            error_message = f"--reference {text!r} is not NAME=SUBJECT or NAME=SUBJECT:VERSION"
+            raise CommandFailed(error_message, EXIT_USAGE)
+        parsed_references.append(
+            SchemaReference(
+                reference_match[1],
+                reference_match[2],
+                int(reference_match[3]) if reference_match[3] else None,
+            )
+        )
+    return SchemaDefinition(_read_schema_file(file), schema_type, tuple(parsed_references))
 
 
 def _read_schema_file(file: str) -> str:
     try:
-        with sys.stdin.buffer if file == "-" else Path(file).open("rb") as opened:
-            content = opened.read(SCHEMA_BYTES_MAX + 1)
+        with sys.stdin.buffer if file == "-" else Path(file).open("rb") as schema_file:
+            content = schema_file.read(SCHEMA_BYTES_MAX + 1)
         if len(content) > SCHEMA_BYTES_MAX:
-            why = (
+            error_message = (
                 f"{file} has more than {SCHEMA_BYTES_MAX:,} bytes, which is the limit for a schema"
             )
-            raise CommandFailed(why, EXIT_USAGE)
+            raise CommandFailed(error_message, EXIT_USAGE)
         return content.decode("utf-8-sig")
     except OSError as error:
         raise CommandFailed(f"cannot read {file}: {error.strerror}", EXIT_USAGE) from None

@@ -59,10 +59,10 @@ async def import_registry(
     authorization = _authorization_header(source_user, source_password_file, source_token_file)
     with closing(SourceRegistry(url, authorization, source_ca_file)) as source:
         report = await RegistryImport(source, admin).run(force=force)
-    copied = (
+    counts_text = (
         f"{format_count(report.versions, 'version')} of {format_count(report.subjects, 'subject')}"
     )
-    print_result(f"imported {copied}", asdict(report), output)
+    print_result(f"imported {counts_text}", asdict(report), output)
     for failure in report.failures:
         echo(f"not imported: {failure}", err=True)
     print_note(

@@ -50,8 +50,8 @@ def run_registry_server(
     """
     from streamlog.adapters import process
 
-    if lacking := install_hint_if_missing(EXTRA):
-        raise CommandFailed(lacking)
+    if install_hint := install_hint_if_missing(EXTRA):
+        raise CommandFailed(install_hint)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
     addresses, trust = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:

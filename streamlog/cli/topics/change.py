@@ -188,27 +188,27 @@ async def alter_topic(
             topic, config=changes, unset=unset or [], validate_only=dry_run
         )
         _note_suspicious_retention(changes, config)
-        values = [
+        setting_lines = [
             f"{key} = {format_for_display(TOPIC_SETTINGS, key, config[key])}"
             for key in sorted(config)
         ]
-        differs = "would differ" if dry_run else "differs"
+        differs_verb = "would differ" if dry_run else "differs"
         lines += [
-            f"{topic} {differs} from the defaults in:",
-            *(f"  {each}" for each in values or ["nothing"]),
+            f"{topic} {differs_verb} from the defaults in:",
+            *(f"  {setting_line}" for setting_line in setting_lines or ["nothing"]),
         ]
         content["differs_from_defaults"] = dict(sorted(config.items()))
     if replication_factor is not None:
-        wanted = await admin.set_replication_factor(
+        assignments = await admin.set_replication_factor(
             topic, replication_factor, validate_only=dry_run
         )
-        waited = wait and not dry_run
-        if waited:
-            await wait_for_moves(admin, wanted, timeout)
-        verb = "has" if waited else "would have" if dry_run else "is about to have"
+        should_wait = wait and not dry_run
+        if should_wait:
+            await wait_for_moves(admin, assignments, timeout)
+        verb = "has" if should_wait else "would have" if dry_run else "is about to have"
         lines.append(f"{topic} {verb} {format_count(replication_factor, 'replica')}")
         content["replication_factor"] = replication_factor
-        content["assignments"] = assignments_to_json(wanted)
+        content["assignments"] = assignments_to_json(assignments)
     print_result("\n".join(lines), {**content, "dry_run": dry_run}, output)
 
 
@@ -236,14 +236,14 @@ async def add_partitions(
     Partitions cannot be removed again. New records with a given key may go to a different partition
     than its earlier records.
     """
-    number = format_count(partitions, "partition")
+    partitions_text = format_count(partitions, "partition")
     await confirm(
-        f"give {topic} at {target.bootstrap} {number}? Keys will map to other partitions.",
+        f"give {topic} at {target.bootstrap} {partitions_text}? Keys will map to other partitions.",
         yes=yes or dry_run,
     )
-    extended = await admin.add_partitions(topic, partitions, validate_only=dry_run)
+    extended_topic = await admin.add_partitions(topic, partitions, validate_only=dry_run)
     print_result(
-        f"{topic} {'would have' if dry_run else 'has'} {number}",
+        f"{topic} {'would have' if dry_run else 'has'} {partitions_text}",
         {"topic": topic, "partitions": partitions, "dry_run": dry_run},
         output,
     )
@@ -252,9 +252,9 @@ async def add_partitions(
             f"{topic} is compacted, and compaction works within a partition: a key that maps to"
             " another partition keeps its last record in the former one, even if it is deleted"
         )
-    await note_dead_nodes(admin, extended)
+    await note_dead_nodes(admin, extended_topic)
     if wait and not dry_run:
-        await await_leaders(admin, extended, timeout)
+        await await_leaders(admin, extended_topic, timeout)
 
 
 async def delete_topics(
@@ -276,16 +276,18 @@ async def delete_topics(
     """
     names = list(dict.fromkeys(topics))
     if not dry_run:
-        what = "topic" if len(names) == 1 else f"{len(names)} topics:"
-        question = f"delete {what} {', '.join(names)} and all records at {target.bootstrap}?"
+        topics_label = "topic" if len(names) == 1 else f"{len(names)} topics:"
+        question = (
+            f"delete {topics_label} {', '.join(names)} and all records at {target.bootstrap}?"
+        )
         await confirm(question, yes=yes)
 
     rows: list[dict[str, Any]] = [{"topic": name} for name in names]
     if dry_run or len(names) > 1:  # Check that all exist before deleting any.
-        counts = [len((await admin.describe_topic(name)).partitions) for name in names]
+        partition_counts = [len((await admin.describe_topic(name)).partitions) for name in names]
     if dry_run:
-        for row, partitions in zip(rows, counts, strict=True):
-            row["partitions"] = partitions
+        for row, partition_count in zip(rows, partition_counts, strict=True):
+            row["partitions"] = partition_count
         lines = [
             f"would delete {row['topic']}: {format_count(row['partitions'], 'partition')}"
             for row in rows
@@ -294,8 +296,10 @@ async def delete_topics(
         await _delete_topics_one_by_one(admin, names)
         lines = [f"deleted {name}" for name in names]
     # For a single topic, the JSON also has its fields at the top level.
-    only = rows[0] if len(rows) == 1 else {}
-    print_result("\n".join(lines), {**only, "topics": rows, "dry_run": dry_run}, output)
+    single_topic_fields = rows[0] if len(rows) == 1 else {}
+    print_result(
+        "\n".join(lines), {**single_topic_fields, "topics": rows, "dry_run": dry_run}, output
+    )
 
 
 async def _delete_topics_one_by_one(admin: Admin, names: list[str]) -> None:
@@ -305,38 +309,38 @@ async def _delete_topics_one_by_one(admin: Admin, names: list[str]) -> None:
     """
     from streamlog.client import ClientError
 
-    for number, name in enumerate(names):
+    for deleted_count, name in enumerate(names):
         try:
             await admin.delete_topic(name)
         except ClientError as error:
-            if not number:
+            if not deleted_count:
                 raise
-            done = ", ".join(names[:number])
-            raise CommandFailed(f"{error}; already deleted: {done}") from error
+            deleted_names = ", ".join(names[:deleted_count])
+            raise CommandFailed(f"{error}; already deleted: {deleted_names}") from error
 
 
 def parse_setting_pairs(
-    pairs: Sequence[str], settings: Mapping[str, Setting[Any]]
+    setting_texts: Sequence[str], settings: Mapping[str, Setting[Any]]
 ) -> dict[str, str]:
     """Parse KEY=VALUE pairs, and convert values with units to plain numbers.
 
     Unknown keys are passed on, because the cluster may be newer. Raises CommandFailed.
     """
-    parsed: dict[str, str] = {}
-    for pair in pairs:
-        key, equals, value = pair.partition("=")
+    values_by_key: dict[str, str] = {}
+    for setting_text in setting_texts:
+        key, equals, value = setting_text.partition("=")
         if not equals or not key:
-            raise CommandFailed(f"{pair!r} is not key=value", EXIT_USAGE)
-        if key in parsed:
+            raise CommandFailed(f"{setting_text!r} is not key=value", EXIT_USAGE)
+        if key in values_by_key:
             raise CommandFailed(f"{key} is given twice", EXIT_USAGE)
         setting = settings.get(key)
         if value == _KAFKA_UNLIMITED_VALUE and isinstance(setting, IntegerSetting):
             value = value if setting.unlimited is None else str(setting.unlimited)
         try:
-            parsed[key] = value if setting is None else setting.format(setting.parse(value))
+            values_by_key[key] = value if setting is None else setting.format(setting.parse(value))
         except StreamlogError as error:
             raise CommandFailed(error.message, EXIT_USAGE) from error
-    return parsed
+    return values_by_key
 
 
 async def fetch_cleanup_policy(admin: Admin, topic: str) -> str:
@@ -347,7 +351,7 @@ async def fetch_cleanup_policy(admin: Admin, topic: str) -> str:
         config = (await admin.describe_topic(topic)).config
     except PermissionDenied:
         return ""
-    return next((each.value for each in config if each.key == CLEANUP_POLICY), "delete")
+    return next((setting.value for setting in config if setting.key == CLEANUP_POLICY), "delete")
 
 
 async def _confirm_retention_of_compacted(
@@ -361,8 +365,10 @@ async def _confirm_retention_of_compacted(
         if config.has_delete_policy and config.value_text(key) != str(UNLIMITED)
     ]
     if limits:
-        beyond = " or ".join(limits)
-        print_note(f"with this policy, even the latest record of a key is deleted beyond {beyond}")
+        limits_text = " or ".join(limits)
+        print_note(
+            f"with this policy, even the latest record of a key is deleted beyond {limits_text}"
+        )
         await confirm(f"let retention delete the records of {topic}?", yes=yes)
 
 

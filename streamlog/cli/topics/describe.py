@@ -66,9 +66,9 @@ async def list_topics(
 ) -> None:
     """List topics."""
     topics = await admin.list_topics()
-    sizes: dict[str, list[int]] = {}
+    sizes_by_topic: dict[str, list[int]] = {}
     for replica in await fetch_replicas(admin) if size and topics else ():
-        sizes.setdefault(replica.topic, []).append(replica.size_bytes)
+        sizes_by_topic.setdefault(replica.topic, []).append(replica.size_bytes)
     rows = []
     for topic in topics:
         row: dict[str, Any] = {
@@ -78,9 +78,9 @@ async def list_topics(
             "id": topic.topic_id,
         }
         if size:
-            stored = sizes.get(topic.name)
-            row["size_bytes"] = stored and sum(stored)
-            row["largest_replica_bytes"] = stored and max(stored)
+            replica_sizes = sizes_by_topic.get(topic.name)
+            row["size_bytes"] = replica_sizes and sum(replica_sizes)
+            row["largest_replica_bytes"] = replica_sizes and max(replica_sizes)
         rows.append(row)
     print_rows(rows, output, none="no topics; make one: streamlog topic create NAME")
 
@@ -106,81 +106,102 @@ async def describe_topic(
     description = await admin.describe_topic(topic)
     rows = await _partition_rows(admin, description)
     try:
-        stored = await fetch_replicas(admin, topic)
+        topic_replicas = await fetch_replicas(admin, topic)
     except PermissionDenied as error:
         print_note(f"replicas and sizes are left out: {error.message}")
-        stored = []
-    replicas_by_partition = group_by_partition(stored)
-    is_exact = has_exact_record_counts(stored)
-    under_replicated = 0
+        topic_replicas = []
+    replicas_by_partition = group_by_partition(topic_replicas)
+    is_exact = has_exact_record_counts(topic_replicas)
+    under_replicated_count = 0
     for row in rows:
         replicas = replicas_by_partition.get((topic, row["partition"]), ())
-        ready = [node for node in in_sync_node_ids(replicas) if node in row["replicas"]]
-        under_replicated += len(ready) < len(row["replicas"])
-        row["in_sync"] = ready if stored else None
+        in_sync_nodes = [node for node in in_sync_node_ids(replicas) if node in row["replicas"]]
+        under_replicated_count += len(in_sync_nodes) < len(row["replicas"])
+        row["in_sync"] = in_sync_nodes if topic_replicas else None
         row["size_bytes"] = total_size_bytes(replicas)
         row["records"] = row["records_at_most"] if is_exact else None
-    counts = [row["records_at_most"] for row in rows]
-    records = None if None in counts else sum(counts)
-    size_bytes = total_size_bytes(stored)
-    replica_rows = [_replica_row(each) for each in stored]
+    record_counts = [row["records_at_most"] for row in rows]
+    record_count = None if None in record_counts else sum(record_counts)
+    size_bytes = total_size_bytes(topic_replicas)
+    replica_rows = [_replica_row(replica) for replica in topic_replicas]
     settings = _setting_rows(description)
-    count = "records" if is_exact else "records_at_most"
+    count_column = "records" if is_exact else "records_at_most"
     columns = [
-        count if name == "records_at_most" else name for name in rows[0] if name != "records"
+        count_column if name == "records_at_most" else name for name in rows[0] if name != "records"
     ]
     policy = next(
-        (each.value for each in description.config if each.key == CLEANUP_POLICY), "delete"
+        (setting.value for setting in description.config if setting.key == CLEANUP_POLICY), "delete"
     )
-    may_be_held = not stored or any(r.transactions and r.transactions.open_count for r in stored)
-    holds = (
+    may_be_held = not topic_replicas or any(
+        replica.transactions and replica.transactions.open_count for replica in topic_replicas
+    )
+    blocking_transactions = (
         await find_blocking_transactions(admin, lambda name, _: name == topic)
         if may_be_held
         else []
     )
-    parts = ["\n".join([format_table(rows, columns), *(each.warning_line for each in holds)])]
-    if stored:
-        parts.append(
-            f"{format_table(replica_rows)}\n"
-            + ("" if records is None else f"{format_record_count(records, not is_exact)}, ")
-            + f"{format_size(size_bytes or 0)} on disk, all replicas together,"
-            f" {format_count(under_replicated, 'partition')} under-replicated"
+    sections = [
+        "\n".join(
+            [
+                format_table(rows, columns),
+                *(transaction.warning_line for transaction in blocking_transactions),
+            ]
         )
-    parts.append(_DENSE_OFFSETS_TEXT if description.dense_offsets else _NO_DENSE_OFFSETS_TEXT)
-    if description.dense_offsets and stored and not is_exact:
-        parts[-1] += _OFFSET_HOLES_TEXT if "compact" in policy else _REWRITTEN_RECORDS_TEXT
-    queues = await result_or_none(admin.list_queues()) if is_postponed_by_queue(stored) else None
-    parts += _cleaner_progress_section(stored, queues_holding_retention(topic, queues or ()))
-    parts += _tiered_storage_section(stored)
-    parts.append(format_table(settings, ["setting", "value", "from"]))
+    ]
+    if topic_replicas:
+        sections.append(
+            f"{format_table(replica_rows)}\n"
+            + (
+                ""
+                if record_count is None
+                else f"{format_record_count(record_count, not is_exact)}, "
+            )
+            + f"{format_size(size_bytes or 0)} on disk, all replicas together,"
+            f" {format_count(under_replicated_count, 'partition')} under-replicated"
+        )
+    sections.append(_DENSE_OFFSETS_TEXT if description.dense_offsets else _NO_DENSE_OFFSETS_TEXT)
+    if description.dense_offsets and topic_replicas and not is_exact:
+        sections[-1] += _OFFSET_HOLES_TEXT if "compact" in policy else _REWRITTEN_RECORDS_TEXT
+    queues = (
+        await result_or_none(admin.list_queues()) if is_postponed_by_queue(topic_replicas) else None
+    )
+    sections += _cleaner_progress_section(
+        topic_replicas, queues_holding_retention(topic, queues or ())
+    )
+    sections += _tiered_storage_section(topic_replicas)
+    sections.append(format_table(settings, ["setting", "value", "from"]))
     if policy == "compact":
-        parts.append(NO_RETENTION_NOTE)
+        sections.append(NO_RETENTION_NOTE)
     print_result(
-        "\n\n".join(parts),
+        "\n\n".join(sections),
         {
             "topic": topic,
             "id": description.topic_id,
             "size_bytes": size_bytes,
             "dense_offsets": description.dense_offsets,
-            "records": records if is_exact else None,
-            "records_at_most": records,
-            "under_replicated_partitions": under_replicated if stored else None,
+            "records": record_count if is_exact else None,
+            "records_at_most": record_count,
+            "under_replicated_partitions": under_replicated_count if topic_replicas else None,
             "partitions": rows,
             "replicas": replica_rows,
             "cleaning": [
-                {"partition": r.partition, "node": r.node_id}
-                | {"state": cleaning_state(r, replicas_by_partition[topic, r.partition])}
-                | asdict(r.cleaning)
-                for r in stored
-                if r.cleaning
+                {"partition": replica.partition, "node": replica.node_id}
+                | {
+                    "state": cleaning_state(
+                        replica, replicas_by_partition[topic, replica.partition]
+                    )
+                }
+                | asdict(replica.cleaning)
+                for replica in topic_replicas
+                if replica.cleaning
             ],
             "tiers": [
-                {"partition": r.partition, "node": r.node_id} | asdict(r.tier)
-                for r in stored
-                if r.tier
+                {"partition": replica.partition, "node": replica.node_id} | asdict(replica.tier)
+                for replica in topic_replicas
+                if replica.tier
             ],
             "settings": settings,
-            **blocking_transactions_json(holds),
+            **blocking_transactions_json(blocking_transactions),
         },
         output,
     )
@@ -199,29 +220,35 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
     }
 
 
-def _cleaner_progress_section(replicas: list[ReplicaDescription], holders: list[str]) -> list[str]:
+def _cleaner_progress_section(
+    replicas: list[ReplicaDescription], holding_queues: list[str]
+) -> list[str]:
     """Return a table of each replica's progress in compaction and other cleaning, with remarks below.
 
     The result is a list of one string, or is empty if no replica is being cleaned.
     """
-    peers = group_by_partition(replicas)
-    cleaned = [(each, each.cleaning) for each in replicas if each.cleaning]
+    replicas_by_partition = group_by_partition(replicas)
+    cleaned_replicas = [(replica, replica.cleaning) for replica in replicas if replica.cleaning]
     rows = [
         {
             "partition": replica.partition,
             "node": replica.node_id,
-            "cleaner": cleaning_state(replica, peers[replica.topic, replica.partition]),
-            "compacted_below": cleaning.compacted_offset if cleaning.compacts else None,
-            "cleaned_bytes": cleaning.cleaned_bytes,
-            "uncleaned_bytes": cleaning.uncleaned_bytes,
-            "due_for_ms": cleaning.due_ms or None,
+            "cleaner": cleaning_state(
+                replica, replicas_by_partition[replica.topic, replica.partition]
+            ),
+            "compacted_below": cleaning_progress.compacted_offset
+            if cleaning_progress.compacts
+            else None,
+            "cleaned_bytes": cleaning_progress.cleaned_bytes,
+            "uncleaned_bytes": cleaning_progress.uncleaned_bytes,
+            "due_for_ms": cleaning_progress.due_ms or None,
         }
-        for replica, cleaning in cleaned
+        for replica, cleaning_progress in cleaned_replicas
     ]
     lines = [
-        f"partition {replica.partition}, node {replica.node_id}: {' '.join(found)}"
-        for replica, cleaning in cleaned
-        if (found := cleaning_remarks(cleaning, holders))
+        f"partition {replica.partition}, node {replica.node_id}: {' '.join(remarks)}"
+        for replica, cleaning_progress in cleaned_replicas
+        if (remarks := cleaning_remarks(cleaning_progress, holding_queues))
     ]
     return ["\n".join([format_table(rows), *lines])] if rows else []
 
@@ -231,7 +258,7 @@ def _tiered_storage_section(replicas: list[ReplicaDescription]) -> list[str]:
 
     The result is a list of one string, or is empty if no replica uses tiered storage.
     """
-    tiered = [(each, each.tier) for each in replicas if each.tier]
+    tiered_replicas = [(replica, replica.tier) for replica in replicas if replica.tier]
     rows = [
         {
             "partition": replica.partition,
@@ -242,15 +269,17 @@ def _tiered_storage_section(replicas: list[ReplicaDescription]) -> list[str]:
             "in_store_bytes": tier.remote_bytes,
             "to_upload_bytes": tier.due_bytes or None,
         }
-        for replica, tier in tiered
+        for replica, tier in tiered_replicas
     ]
-    total = (
+    total_line = (
         f"{format_size(remote_size_of(replicas) or 0)} in the object store, shared by all replicas"
     )
     failures = [
-        f"partition {r.partition}, node {r.node_id}: {t.failure}" for r, t in tiered if t.failure
+        f"partition {replica.partition}, node {replica.node_id}: {tier.failure}"
+        for replica, tier in tiered_replicas
+        if tier.failure
     ]
-    return ["\n".join([format_table(rows), total, *failures])] if rows else []
+    return ["\n".join([format_table(rows), total_line, *failures])] if rows else []
 
 
 def _setting_rows(topic: TopicDescription) -> list[dict[str, Any]]:
@@ -269,9 +298,13 @@ async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[st
     """Return one row per partition. The offsets are None if no leader answers."""
     from streamlog.client import ClientError
 
-    pairs = [(topic.name, p.partition) for p in topic.partitions if p.leader_node_id]
+    partition_keys = [
+        (topic.name, partition.partition)
+        for partition in topic.partitions
+        if partition.leader_node_id
+    ]
     try:
-        bounds = await fetch_log_bounds(admin, pairs) if pairs else {}
+        bounds = await fetch_log_bounds(admin, partition_keys) if partition_keys else {}
     except ClientError as error:
         if not error.retriable:
             raise
@@ -280,9 +313,14 @@ async def _partition_rows(admin: Admin, topic: TopicDescription) -> list[dict[st
     rows = []
     for partition in topic.partitions:
         start, end = bounds.get((topic.name, partition.partition), (None, None))
-        records = None if start is None or end is None else end - start
+        records_at_most = None if start is None or end is None else end - start
         rows.append(
-            {**partition_row(partition), "start": start, "end": end, "records_at_most": records}
+            {
+                **partition_row(partition),
+                "start": start,
+                "end": end,
+                "records_at_most": records_at_most,
+            }
         )
     return rows
 
@@ -304,14 +342,22 @@ async def show_offsets(
     The end is exclusive. The difference is the number of records if the topic has dense offsets and
     is not compacted. Otherwise it is an upper bound.
     """
-    moment = None if at is None else parse_time("--at", at)
-    pairs = [(topic, each.partition) for each in (await admin.describe_topic(topic)).partitions]
-    bounds = await fetch_log_bounds(admin, pairs)
+    time_ms = None if at is None else parse_time("--at", at)
+    partition_keys = [
+        (topic, partition.partition) for partition in (await admin.describe_topic(topic)).partitions
+    ]
+    bounds = await fetch_log_bounds(admin, partition_keys)
     rows = {
-        pair: {"partition": pair[1], "start": bounds[pair][0], "end": bounds[pair][1]}
-        for pair in bounds
+        partition_key: {
+            "partition": partition_key[1],
+            "start": bounds[partition_key][0],
+            "end": bounds[partition_key][1],
+        }
+        for partition_key in bounds
     }
-    if moment is not None:
-        for pair, at_time in (await admin.list_offsets(pairs, moment)).items():
-            rows[pair]["at_time"] = at_time.offset
+    if time_ms is not None:
+        for partition_key, offset_at_time in (
+            await admin.list_offsets(partition_keys, time_ms)
+        ).items():
+            rows[partition_key]["at_time"] = offset_at_time.offset
     print_rows(list(rows.values()), output, none="no partitions")

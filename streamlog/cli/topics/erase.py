@@ -124,46 +124,64 @@ async def erase(
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
     guesses = (
-        {each: guess_intended_keys(each) for each in keys}
+        {given_key: guess_intended_keys(given_key) for given_key in keys}
         if key_encoding is KeyEncoding.TEXT
         else {}
     )
-    sought = set(keys).union(*guesses.values(), map(json_quoted, keys))
-    found, last_keys = await _count_records_by_key(target, topic, sought) if count else (None, {})
-    records = None if found is None else sum(found[each] for each in keys)
-    unmatched = None if found is None else [keys[each] for each in keys if not found[each]]
-    _note_suspicious_keys(keys, guesses, found)
-    what = f"all records of {format_count(len(keys), 'key')} from {topic}"
-    if records is not None:
-        what += f" ({format_count(records, 'record')} found)"
-    if unmatched:
-        missed = f"no record matches {format_count(len(unmatched), 'key')}: {key_origins_text(unmatched)}"
+    sought_keys = set(keys).union(*guesses.values(), map(json_quoted, keys))
+    counts_by_key, last_keys = (
+        await _count_records_by_key(target, topic, sought_keys) if count else (None, {})
+    )
+    record_count = (
+        None if counts_by_key is None else sum(counts_by_key[given_key] for given_key in keys)
+    )
+    unmatched_origins = (
+        None
+        if counts_by_key is None
+        else [keys[given_key] for given_key in keys if not counts_by_key[given_key]]
+    )
+    _note_suspicious_keys(keys, guesses, counts_by_key)
+    description = f"all records of {format_count(len(keys), 'key')} from {topic}"
+    if record_count is not None:
+        description += f" ({format_count(record_count, 'record')} found)"
+    if unmatched_origins:
+        unmatched_message = f"no record matches {format_count(len(unmatched_origins), 'key')}: {key_origins_text(unmatched_origins)}"
         if allow_unmatched:
-            print_note(missed)
-    is_refused = bool(unmatched) and not allow_unmatched
-    ended = None if found is None else sorted(n for n, last in last_keys.items() if last in keys)
-    if not is_refused and ended != [] and "compact" in await fetch_cleanup_policy(admin, topic):
-        print_note(last_record_warning(topic, ended))
+            print_note(unmatched_message)
+    is_refused = bool(unmatched_origins) and not allow_unmatched
+    last_record_partitions = (
+        None
+        if counts_by_key is None
+        else sorted(partition for partition, last_key in last_keys.items() if last_key in keys)
+    )
+    if (
+        not is_refused
+        and last_record_partitions != []
+        and "compact" in await fetch_cleanup_policy(admin, topic)
+    ):
+        print_note(last_record_warning(topic, last_record_partitions))
     if dry_run:
         content = {
             "topic": topic,
             "dry_run": True,
             "key_count": len(keys),
-            "records_found": records,
-            "unmatched_key_count": None if unmatched is None else len(unmatched),
-            "unmatched_keys": None if unmatched is None else list(map(str, unmatched)),
+            "records_found": record_count,
+            "unmatched_key_count": None if unmatched_origins is None else len(unmatched_origins),
+            "unmatched_keys": None
+            if unmatched_origins is None
+            else list(map(str, unmatched_origins)),
         }
         print_result(
-            "would erase nothing" if is_refused else f"would erase {what}", content, output
+            "would erase nothing" if is_refused else f"would erase {description}", content, output
         )
     if is_refused:
         raise CommandFailed(
-            f"nothing was erased, because {missed}; correct the input, or add --allow-unmatched to"
+            f"nothing was erased, because {unmatched_message}; correct the input, or add --allow-unmatched to"
             " erase the keys as they are, which also covers the records of aborted transactions"
         )
     if dry_run:
         return
-    await confirm(f"permanently erase {what} at {target.bootstrap}?", yes=yes)
+    await confirm(f"permanently erase {description} at {target.bootstrap}?", yes=yes)
     try:
         receipt = await admin.erase_keys(topic, keys, reference=reference)
     except asyncio.CancelledError:
@@ -173,15 +191,17 @@ async def erase(
         if error.retriable or error.indefinite:
             print_note(f"the erasure was not confirmed by all partitions; {_RETRY_ADVICE}")
         raise
-    if unmatched is not None:
-        decoded = ErasureReceipt.decode(receipt)
-        receipt = decoded._replace(
-            records_found=records, unmatched_key_count=len(unmatched)
+    if unmatched_origins is not None:
+        decoded_receipt = ErasureReceipt.decode(receipt)
+        receipt = decoded_receipt._replace(
+            records_found=record_count, unmatched_key_count=len(unmatched_origins)
         ).encode()
     print_note(
         f"the erasure is ordered, and continues without this command: {format_check_erasure_command(topic, receipt)}"
     )
-    await _wait_and_print_report(admin, topic, receipt, timeout if wait else 0, output, unmatched)
+    await _wait_and_print_report(
+        admin, topic, receipt, timeout if wait else 0, output, unmatched_origins
+    )
 
 
 async def check_erasure(
@@ -227,7 +247,7 @@ async def _count_records_by_key(
     """
     from streamlog.client import ClientError, PermissionDenied
 
-    found: Counter[bytes] = Counter()
+    counts_by_key: Counter[bytes] = Counter()
     last_keys: dict[int, bytes | None] = {}
     try:
         async with new_command_client(target) as client, ProgressDisplay() as progress:
@@ -235,7 +255,7 @@ async def _count_records_by_key(
                 progress.records += 1
                 last_keys[record.partition] = record.key
                 if record.key in keys:
-                    found[record.key] += 1
+                    counts_by_key[record.key] += 1
     except PermissionDenied as error:
         print_note(f"the topic could not be read: {error.message}")
         return None, {}
@@ -244,30 +264,34 @@ async def _count_records_by_key(
             "nothing was erased, because the topic could not be read; --no-count skips that step"
         )
         raise
-    return found, last_keys
+    return counts_by_key, last_keys
 
 
 def _note_suspicious_keys(
     keys: Mapping[bytes, KeyOrigin],
     guesses: Mapping[bytes, set[bytes]],
-    found: Counter[bytes] | None,
+    counts_by_key: Counter[bytes] | None,
 ) -> None:
     """Print notes on keys that seem to have stray characters from a spreadsheet, or to lack quotes."""
-    extras = "quotes, surrounding spaces, invisible characters or further columns"
-    if found is None:
+    extras_text = "quotes, surrounding spaces, invisible characters or further columns"
+    if counts_by_key is None:
         print_note(NOT_COUNTED_TEXT)
-        if doubtful := [keys[each] for each, others in guesses.items() if others]:
-            print_note(f"{extras} are taken as part of the key in {key_origins_text(doubtful)}")
+        if doubtful_origins := [keys[key] for key, guessed_keys in guesses.items() if guessed_keys]:
+            print_note(
+                f"{extras_text} are taken as part of the key in {key_origins_text(doubtful_origins)}"
+            )
         return
-    unmatched = [each for each in guesses if not found[each]]
-    if doubtful := [keys[each] for each in unmatched if any(map(found.get, guesses[each]))]:
+    unmatched_keys = [key for key in guesses if not counts_by_key[key]]
+    if doubtful_origins := [
+        keys[key] for key in unmatched_keys if any(map(counts_by_key.get, guesses[key]))
+    ]:
         print_note(
-            f"{key_origins_text(doubtful)} would match records without {extras}; correct them, and give"
+            f"{key_origins_text(doubtful_origins)} would match records without {extras_text}; correct them, and give"
             " each key its own line or its own --key"
         )
-    if doubtful := [keys[each] for each in unmatched if found[json_quoted(each)]]:
+    if doubtful_origins := [keys[key] for key in unmatched_keys if counts_by_key[json_quoted(key)]]:
         print_note(
-            f"{key_origins_text(doubtful)} would match records with double quotes around the key, as"
+            f"{key_origins_text(doubtful_origins)} would match records with double quotes around the key, as"
             " JSON has them; add the quotes"
         )
 
@@ -278,7 +302,7 @@ async def _wait_and_print_report(
     receipt: str,
     timeout_s: float | None,
     output: OutputFormat,
-    unmatched: Sequence[KeyOrigin] | None,
+    unmatched_origins: Sequence[KeyOrigin] | None,
 ) -> None:
     """Poll an erasure until it is complete, stalls or times out, and print the latest report.
 
@@ -297,10 +321,12 @@ async def _wait_and_print_report(
                 await asyncio.sleep(POLL_INTERVAL_S)
                 report = await admin.check_erasure(topic, receipt)
     finally:  # After Ctrl-C, or if the cluster stops answering, the last report is still true.
-        places = None if unmatched is None else list(map(str, unmatched))
-        content = {**asdict(report), "unmatched_keys": places}
+        origin_texts = None if unmatched_origins is None else list(map(str, unmatched_origins))
+        content = {**asdict(report), "unmatched_keys": origin_texts}
         print_result(
-            format_erasure_report(report, key_origins_text(unmatched or ())), content, output
+            format_erasure_report(report, key_origins_text(unmatched_origins or ())),
+            content,
+            output,
         )
     if not report.complete:
         raise CommandFailed(
@@ -310,24 +336,28 @@ async def _wait_and_print_report(
 
 def _can_erasure_progress(report: ErasureReport) -> bool:
     """Return whether a reachable node still has erasure work that it can finish without an operator."""
-    stuck = {node.node_id for node in report.nodes if node.state in _STUCK_NODE_STATES}
-    leaderless = _partitions_without_majority(report)
-    replicas = [each for each in report.replicas if each.node_id not in stuck]
+    stuck_node_ids = {node.node_id for node in report.nodes if node.state in _STUCK_NODE_STATES}
+    leaderless_partitions = _partitions_without_majority(report)
+    replicas = [replica for replica in report.replicas if replica.node_id not in stuck_node_ids]
     # A replica without a leader cannot learn that the order is committed, and its journal waits too.
-    stuck |= {each.node_id for each in replicas if each.partition in leaderless}
+    stuck_node_ids |= {
+        replica.node_id for replica in replicas if replica.partition in leaderless_partitions
+    }
     return any(
-        each.state not in {"erased", "recovered"} and each.partition not in leaderless
-        for each in replicas
-    ) or any(node.state != "clean" and node.node_id not in stuck for node in report.nodes)
+        replica.state not in {"erased", "recovered"}
+        and replica.partition not in leaderless_partitions
+        for replica in replicas
+    ) or any(node.state != "clean" and node.node_id not in stuck_node_ids for node in report.nodes)
 
 
 def _partitions_without_majority(report: ErasureReport) -> set[int]:
     """Return the partitions of which at most half of the replicas can vote."""
-    states: dict[int, list[str]] = {}
-    for each in report.replicas:
-        states.setdefault(each.partition, []).append(each.state)
+    states_by_partition: dict[int, list[str]] = {}
+    for replica in report.replicas:
+        states_by_partition.setdefault(replica.partition, []).append(replica.state)
     return {
         partition
-        for partition, found in states.items()
-        if 2 * sum(state not in {"away", "damaged", "missing"} for state in found) <= len(found)
+        for partition, replica_states in states_by_partition.items()
+        if 2 * sum(state not in {"away", "damaged", "missing"} for state in replica_states)
+        <= len(replica_states)
     }

@@ -57,20 +57,23 @@ class KeyOrigin(NamedTuple):
         return key_origins_text([self])
 
 
-def key_origins_text(places: Iterable[KeyOrigin]) -> str:
+def key_origins_text(origins: Iterable[KeyOrigin]) -> str:
     """Say where the user gave these keys, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
     parts = []
-    for in_file, group in groupby(sorted(places), lambda place: place.in_file):
+    for in_file, group in groupby(sorted(origins), lambda origin: origin.in_file):
         runs: list[tuple[int, int]] = []
         for _, number in group:
-            first = runs.pop()[0] if runs and runs[-1][1] == number - 1 else number
-            runs.append((first, number))
-        numbers = ", ".join(str(a) if a == b else f"{a}-{b}" for a, b in runs)
-        plural = "" if numbers.isdigit() else "s"
+            run_start = runs.pop()[0] if runs and runs[-1][1] == number - 1 else number
+            runs.append((run_start, number))
+        numbers_text = ", ".join(
+            str(first_number) if first_number == last_number else f"{first_number}-{last_number}"
+            for first_number, last_number in runs
+        )
+        plural = "" if numbers_text.isdigit() else "s"
         parts.append(
-            f"line{plural} {numbers} of --keys-from"
+            f"line{plural} {numbers_text} of --keys-from"
             if in_file
-            else f"--key option{plural} {numbers}"
+            else f"--key option{plural} {numbers_text}"
         )
     return ", and ".join(parts)
 
@@ -81,11 +84,13 @@ def guess_intended_keys(key: bytes) -> set[bytes]:
     They are used only in hints. An erasure cannot be undone, so it never acts on a guess.
     """
     text = "".join(
-        c for c in key.decode(errors="surrogateescape") if unicodedata.category(c) != "Cf"
+        character
+        for character in key.decode(errors="surrogateescape")
+        if unicodedata.category(character) != "Cf"
     )
-    cell = _FIRST_CELL.match(text)
-    assert cell is not None
-    forms = text, cell[2] if cell[1] is None else cell[1].replace('""', '"')
+    cell_match = _FIRST_CELL.match(text)
+    assert cell_match is not None
+    forms = text, cell_match[2] if cell_match[1] is None else cell_match[1].replace('""', '"')
     return {_strip_quotes(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
 
 
@@ -103,12 +108,12 @@ def read_keys(
     """
     keys: dict[bytes, KeyOrigin] = {}
     for number, text in enumerate(options, start=1):
-        place = KeyOrigin(in_file=False, number=number)
-        keys.setdefault(_decode_key(text, encoding, place), place)
+        origin = KeyOrigin(in_file=False, number=number)
+        keys.setdefault(_decode_key(text, encoding, origin), origin)
     for number, text in enumerate(() if path is None else _read_key_lines(path), start=1):
         if text.strip():
-            place = KeyOrigin(in_file=True, number=number)
-            keys.setdefault(_decode_key(text, encoding, place), place)
+            origin = KeyOrigin(in_file=True, number=number)
+            keys.setdefault(_decode_key(text, encoding, origin), origin)
     if not keys:
         raise CommandFailed(
             "no key was given; use --key, or --keys-from with one key per line", EXIT_USAGE
@@ -136,10 +141,10 @@ def _decode_key_file(content: bytes) -> str:
     if _DOCUMENT_SIGNATURE.match(content):
         raise UnusableFile(f"is a workbook, a document or an archive; {_EXPORT_ADVICE}")
     text = decode_text(content)
-    if found := _CONTROL_CHARACTER.search(text):
-        line = text.count("\n", 0, found.start()) + 1
+    if control_match := _CONTROL_CHARACTER.search(text):
+        line_number = text.count("\n", 0, control_match.start()) + 1
         raise UnusableFile(
-            f"has a control character in line {line}; {_EXPORT_ADVICE}, and {_BINARY_ADVICE}"
+            f"has a control character in line {line_number}; {_EXPORT_ADVICE}, and {_BINARY_ADVICE}"
         )
     return text
 
@@ -148,16 +153,16 @@ def _strip_quotes(text: str) -> str:
     return text.strip().strip(QUOTES).strip()
 
 
-def _decode_key(text: str, encoding: KeyEncoding, place: KeyOrigin) -> bytes:
+def _decode_key(text: str, encoding: KeyEncoding, origin: KeyOrigin) -> bytes:
     try:
         if encoding is KeyEncoding.HEX:
             key = bytes.fromhex(_strip_quotes(text))
         elif encoding is KeyEncoding.BASE64:
             key = base64.b64decode(_strip_quotes(text), validate=True)
         else:
-            key = text.encode() if place.in_file else os.fsencode(text)
+            key = text.encode() if origin.in_file else os.fsencode(text)
     except ValueError:
-        raise CommandFailed(f"{place} is not valid {encoding}", EXIT_USAGE) from None
+        raise CommandFailed(f"{origin} is not valid {encoding}", EXIT_USAGE) from None
     if not key:  # The usual cause is a shell variable that is not set.
-        raise CommandFailed(f"{place} is empty", EXIT_USAGE)
+        raise CommandFailed(f"{origin} is empty", EXIT_USAGE)
     return key

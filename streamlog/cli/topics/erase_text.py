@@ -35,10 +35,10 @@ _NODES_EXPLANATION: Final = (
 )
 
 
-def format_erasure_report(report: ErasureReport, unmatched: str) -> str:
+def format_erasure_report(report: ErasureReport, unmatched_text: str) -> str:
     """Format the report of an erasure for an auditor.
 
-    `unmatched` names the input lines and options whose keys matched no record.
+    `unmatched_text` names the input lines and options whose keys matched no record.
     """
     outcome = (
         "COMPLETE"
@@ -50,9 +50,11 @@ def format_erasure_report(report: ErasureReport, unmatched: str) -> str:
     elif report.records_found == 0:
         outcome += ", but NO RECORD MATCHED"
     elif report.unmatched_key_count:
-        joint = "but" if report.complete else "and"
-        outcome += f", {joint} {format_count(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
-    by = f" by {report.ordered_by}" if report.ordered_by else ""
+        conjunction = "but" if report.complete else "and"
+        outcome += (
+            f", {conjunction} {format_count(report.unmatched_key_count, 'key')} MATCHED NO RECORD"
+        )
+    ordered_by_suffix = f" by {report.ordered_by}" if report.ordered_by else ""
     steps = (
         []
         if report.complete
@@ -63,20 +65,20 @@ def format_erasure_report(report: ErasureReport, unmatched: str) -> str:
             f"Erasure of {format_count(report.key_count, 'key')} from topic {report.topic}: {outcome}",
             *([f"Reference: {report.reference}"] if report.reference else []),
             f"Cluster: {report.cluster_id}, topic id {report.topic_id}",
-            f"Ordered: {format_utc_time(report.ordered_at_ms)}{by}",
+            f"Ordered: {format_utc_time(report.ordered_at_ms)}{ordered_by_suffix}",
             f"Checked: {format_utc_time(report.checked_at_ms)}",
             "",
-            _wrap_text(_matched_records_text(report, unmatched)),
+            _wrap_text(_matched_records_text(report, unmatched_text)),
             _wrap_text(_COMPLETE_TEXT if report.complete else _NOT_COMPLETE_TEXT),
             *steps,
             "",
             _wrap_text(_REPLICAS_EXPLANATION),
             format_table(
-                [asdict(each) for each in report.replicas], ["partition", "node_id", "state"]
+                [asdict(replica) for replica in report.replicas], ["partition", "node_id", "state"]
             ),
             "",
             _wrap_text(_NODES_EXPLANATION),
-            format_table([asdict(each) for each in report.nodes]),
+            format_table([asdict(node) for node in report.nodes]),
             "",
             "This erasure does not cover:",
             *map(_bullet_item, report.not_covered),
@@ -88,14 +90,14 @@ def format_erasure_report(report: ErasureReport, unmatched: str) -> str:
 
 def describe_remaining_work(report: ErasureReport) -> list[str]:
     """Describe what keeps the erasure from being complete."""
-    states = Counter(each.state for each in report.replicas)
+    counts_by_state = Counter(replica.state for replica in report.replicas)
     parts = [
-        f"{format_count(number, 'replica')} {state}"
-        for state, number in states.items()
+        f"{format_count(count, 'replica')} {state}"
+        for state, count in counts_by_state.items()
         if state != "erased"
     ]
     parts += [f"node {node.node_id} {node.state}" for node in report.nodes if node.state != "clean"]
-    if states["recovered"]:
+    if counts_by_state["recovered"]:
         parts.append("a forced recovery may have lost the order, so erase the keys again")
     return parts
 
@@ -113,33 +115,33 @@ def last_record_warning(topic: str, partitions: Sequence[int] | None) -> str:
     JSON, and it has the header `__column_family__` because Quix Streams requires that.
     """
     if partitions is None:
-        what = "may remove the last record of a partition"
-        where = "each partition"
+        effect_text = "may remove the last record of a partition"
+        target_text = "each partition"
     elif len(partitions) == 1:
-        what = f"removes the last record of partition {partitions[0]}"
-        where = "that partition"
+        effect_text = f"removes the last record of partition {partitions[0]}"
+        target_text = "that partition"
     else:
-        numbers = ", ".join(map(str, partitions))
-        what = f"removes the last record of partitions {numbers}"
-        where = "each of them"
+        numbers_text = ", ".join(map(str, partitions))
+        effect_text = f"removes the last record of partitions {numbers_text}"
+        target_text = "each of them"
     return (
-        f"{topic} is compacted, and the erasure {what}. A program that restores its state from the"
+        f"{topic} is compacted, and the erasure {effect_text}. A program that restores its state from the"
         " topic, such as Faust or Quix Streams, then waits until another record is produced. To"
-        f" prevent that, produce any other record to {where}, such as a tombstone of an unused key:"
+        f" prevent that, produce any other record to {target_text}, such as a tombstone of an unused key:"
         f"\n  echo NULL | streamlog produce {topic} --partition {partitions[0] if partitions else 0}"
         " --key '\"unused\"' --null NULL --header __column_family__=default"
     )
 
 
-def _matched_records_text(report: ErasureReport, unmatched: str) -> str:
+def _matched_records_text(report: ErasureReport, unmatched_text: str) -> str:
     if report.records_found is None:
         return NOT_COUNTED_TEXT
     text = f"Before the erasure, the topic had {format_count(report.records_found, 'record')} of the keys."
     if not report.unmatched_key_count:
         return f"{text} Every key had at least one."
-    places = f" ({unmatched})" if unmatched else ""
+    origins_note = f" ({unmatched_text})" if unmatched_text else ""
     return (
-        f"{text} {format_count(report.unmatched_key_count, 'key')} had none{places}. If such a key was"
+        f"{text} {format_count(report.unmatched_key_count, 'key')} had none{origins_note}. If such a key was"
         " misspelt, the records of the intended key are still there."
     )
 
@@ -154,7 +156,7 @@ def _steps_to_complete_erasure(report: ErasureReport) -> list[str]:
             )
         elif node.state == "blocked":
             steps.append(f"Attend to node {node.node_id}: {node.detail}.")
-    states = {each.state for each in report.replicas}
+    states = {replica.state for replica in report.replicas}
     if "waiting" in states:
         steps.append(
             "The erasure waits for the transactions that were open when it was ordered. Let them"
@@ -169,8 +171,8 @@ def _steps_to_complete_erasure(report: ErasureReport) -> list[str]:
         steps.append("Run 'streamlog doctor' if a damaged replica is not replaced soon.")
     if "recovered" in states:
         return [*steps, "Erase the keys again with --allow-unmatched, and keep both reports."]
-    first = "Then" if steps else "Wait for the nodes to finish. Then"
-    return [*steps, f"{first} check again with the command at the end of this report."]
+    lead_in = "Then" if steps else "Wait for the nodes to finish. Then"
+    return [*steps, f"{lead_in} check again with the command at the end of this report."]
 
 
 def _bullet_item(text: str) -> str:

@@ -35,16 +35,25 @@ async def note_dead_nodes(admin: Admin, topic: TopicDescription) -> None:
     from streamlog.client import PermissionDenied
 
     try:
-        dead = {node.node_id for node in (await admin.describe_cluster()).nodes if not node.live}
+        dead_node_ids = {
+            node.node_id for node in (await admin.describe_cluster()).nodes if not node.live
+        }
     except PermissionDenied:
         return
-    touched = [p for p in topic.partitions if dead.intersection(p.replica_node_ids)]
-    if touched:
-        holders = sorted({node for p in touched for node in p.replica_node_ids} & dead)
+    affected_partitions = [
+        partition
+        for partition in topic.partitions
+        if dead_node_ids.intersection(partition.replica_node_ids)
+    ]
+    if affected_partitions:
+        dead_replica_nodes = sorted(
+            {node for partition in affected_partitions for node in partition.replica_node_ids}
+            & dead_node_ids
+        )
         print_note(
-            f"{len(touched)} of {format_count(len(topic.partitions), 'partition')} lack "
+            f"{len(affected_partitions)} of {format_count(len(topic.partitions), 'partition')} lack "
             "a live replica for now and tolerate fewer failures, because too few nodes "
-            f"are up (down: {', '.join(map(str, holders))}); those nodes get their copies "
+            f"are up (down: {', '.join(map(str, dead_replica_nodes))}); those nodes get their copies "
             "when they return"
         )
 
@@ -54,13 +63,13 @@ async def await_leaders(admin: Admin, topic: TopicDescription, timeout_s: int) -
     from streamlog.client import PermissionDenied
 
     async def poll_leaderless() -> str | None:
-        seen = (await admin.describe_topic(topic.name)).partitions
-        led = sum(partition.leader_node_id != 0 for partition in seen)
+        current_partitions = (await admin.describe_topic(topic.name)).partitions
+        with_leader_count = sum(partition.leader_node_id != 0 for partition in current_partitions)
         # A node that is asked may not know of the newest partitions yet.
-        missing = len(topic.partitions) - led
-        if missing <= 0:
+        leaderless_count = len(topic.partitions) - with_leader_count
+        if leaderless_count <= 0:
             return None
-        return f"{missing} of {format_count(len(topic.partitions), 'partition')} without a leader"
+        return f"{leaderless_count} of {format_count(len(topic.partitions), 'partition')} without a leader"
 
     try:
         await poll_until_done(poll_leaderless, timeout_s=timeout_s, afterwards=TIMEOUT_ADVICE)

@@ -58,50 +58,54 @@ async def trim_topic(
     Below cluster version 9, the batch that contains the position is kept whole.
     The amount is an upper bound if the offsets may have gaps, as in a compacted topic.
     """
-    place = parse_position_option("--before", before)
-    chosen = PartitionSelection(topic, tuple(dict.fromkeys(partitions or ())) or None)
-    bounds = await fetch_log_bounds(admin, await selected_partitions(admin, [chosen]))
-    starts = await resolve_new_start_offsets(admin, target, bounds, place)
-    doomed = {pair: start for pair, start in starts.items() if start > bounds[pair][0]}
-    if doomed and "compact" in await fetch_cleanup_policy(admin, topic):
+    position = parse_position_option("--before", before)
+    selection = PartitionSelection(topic, tuple(dict.fromkeys(partitions or ())) or None)
+    bounds = await fetch_log_bounds(admin, await selected_partitions(admin, [selection]))
+    new_starts = await resolve_new_start_offsets(admin, target, bounds, position)
+    starts_to_trim = {
+        partition_key: start
+        for partition_key, start in new_starts.items()
+        if start > bounds[partition_key][0]
+    }
+    if starts_to_trim and "compact" in await fetch_cleanup_policy(admin, topic):
         print_note(f"{topic} is compacted, so a trim also deletes the latest records of keys")
     # Ask before the trim, which may delete the only records that have holes between them.
-    replicas = await result_or_none(admin.describe_replicas(topic)) if doomed else None
-    is_bound = not has_exact_record_counts(replicas or ())
-    if doomed and not dry_run:
-        rows, offsets = _rows_and_trimmed_offset_count(bounds, doomed)
+    replicas = await result_or_none(admin.describe_replicas(topic)) if starts_to_trim else None
+    is_upper_bound = not has_exact_record_counts(replicas or ())
+    if starts_to_trim and not dry_run:
+        rows, offset_count = _rows_and_trimmed_offset_count(bounds, starts_to_trim)
         if not yes:
             typer.echo(format_table(rows), err=True)
         await confirm(
-            f"permanently delete {format_record_count(offsets, is_bound)} of {topic} at "
+            f"permanently delete {format_record_count(offset_count, is_upper_bound)} of {topic} at "
             f"{target.bootstrap}?",
             yes=yes,
         )
-        for pair, start in (await admin.trim(doomed)).items():
-            starts[pair] = start
-    rows, offsets = _rows_and_trimmed_offset_count(bounds, starts)
-    summary = f"{'would delete' if dry_run else 'deleted'} {format_record_count(offsets, is_bound)}"
-    if not offsets:
+        for partition_key, start in (await admin.trim(starts_to_trim)).items():
+            new_starts[partition_key] = start
+    rows, offset_count = _rows_and_trimmed_offset_count(bounds, new_starts)
+    summary = f"{'would delete' if dry_run else 'deleted'} {format_record_count(offset_count, is_upper_bound)}"
+    if not offset_count:
         summary = "nothing is before that"
     print_result(
         f"{format_table(rows)}\n{summary}",
-        {"topic": topic, "dry_run": dry_run, "let_go": offsets, "partitions": rows},
+        {"topic": topic, "dry_run": dry_run, "let_go": offset_count, "partitions": rows},
         output,
     )
 
 
 def _rows_and_trimmed_offset_count(
-    bounds: BoundsByPartition, starts: OffsetsByPartition
+    bounds: BoundsByPartition, new_starts: OffsetsByPartition
 ) -> tuple[list[dict[str, Any]], int]:
     """Return a row with each partition's old and new start offset, and the number of offsets trimmed."""
     rows = []
-    for pair, new_start in starts.items():
-        start = bounds[pair][0]
+    for partition_key, new_start in new_starts.items():
+        start = bounds[partition_key][0]
         # A node that is behind may report an older start.
         new_start = max(start, new_start)
         rows.append(
             {
-                "partition": pair[1],
+                "partition": partition_key[1],
                 "start": start,
                 "new_start": new_start,
                 "let_go": new_start - start,
@@ -111,22 +115,25 @@ def _rows_and_trimmed_offset_count(
 
 
 async def resolve_new_start_offsets(
-    admin: Admin, target: TargetCluster, bounds: BoundsByPartition, place: PositionSpec
+    admin: Admin, target: TargetCluster, bounds: BoundsByPartition, position: PositionSpec
 ) -> OffsetsByPartition:
     """Return the new start offset of each partition. Raises CommandFailed or ClientError.
 
     An offset beyond the end of a partition is refused, because it is probably a mistake. The
     position `end` deletes everything.
     """
-    wanted = await resolve_position_to_offsets(admin, target, place, bounds)
-    beyond = [
+    requested_offsets = await resolve_position_to_offsets(admin, target, position, bounds)
+    out_of_range_texts = [
         f"{topic}/{partition} has {start} to {end}"
         for (topic, partition), (start, end) in bounds.items()
-        if wanted[topic, partition] > end
+        if requested_offsets[topic, partition] > end
     ]
-    if beyond:
+    if out_of_range_texts:
         raise CommandFailed(
-            f"offset {place.number} is out of range: {join_first_few(beyond)}; use --before end "
+            f"offset {position.number} is out of range: {join_first_few(out_of_range_texts)}; use --before end "
             "to delete everything, or --partition to select partitions"
         )
-    return {pair: clamp_offset(offset, bounds[pair]) for pair, offset in wanted.items()}
+    return {
+        partition_key: clamp_offset(offset, bounds[partition_key])
+        for partition_key, offset in requested_offsets.items()
+    }

@@ -60,10 +60,13 @@ async def list_transactions(
     partitions and consumer groups know the outcome. A 'lost' transaction was left open by a forced
     recovery, and never times out.
     """
-    found = await admin.list_transactions(include_idle=everything)
-    rows = [_transaction_row(each) for each in sorted(found, key=lambda each: -each.open_ms)]
-    none = "there are no transactional ids" if everything else "no transaction is open"
-    print_rows(rows, output, none=none, columns=_COLUMNS)
+    transactions = await admin.list_transactions(include_idle=everything)
+    rows = [
+        _transaction_row(transaction)
+        for transaction in sorted(transactions, key=lambda transaction: -transaction.open_ms)
+    ]
+    empty_text = "there are no transactional ids" if everything else "no transaction is open"
+    print_rows(rows, output, none=empty_text, columns=_COLUMNS)
 
 
 async def describe_transaction(
@@ -77,14 +80,16 @@ async def describe_transaction(
     offsets that it has staged in a consumer group count only once it commits.
     """
     with with_error_advice(UNKNOWN_TRANSACTIONAL_ID=_UNKNOWN_ID_ADVICE):
-        found = await admin.describe_transaction(transactional_id)
-    _note_unchecked_partitions(found)
-    parts = [
-        format_table([_transaction_row(found.transaction)], (*_COLUMNS, "producer_id", "serial"))
+        description = await admin.describe_transaction(transactional_id)
+    _note_unchecked_partitions(description)
+    tables = [
+        format_table(
+            [_transaction_row(description.transaction)], (*_COLUMNS, "producer_id", "serial")
+        )
     ]
-    if found.members:
-        parts.append(format_table(list(map(_participant_row, found.members))))
-    print_result("\n\n".join(parts), _transaction_json(found), output)
+    if description.members:
+        tables.append(format_table(list(map(_participant_row, description.members))))
+    print_result("\n\n".join(tables), _transaction_json(description), output)
 
 
 async def abort_transaction(
@@ -121,8 +126,8 @@ async def abort_transaction(
             )
             steps = _describe_abort_actions(result, done=True)
     _note_unchecked_partitions(result.before)
-    lost = [each for each in result.before.members if each.lost]
-    if any(not each.commits for each in lost):
+    lost_members = [member for member in result.before.members if member.lost]
+    if any(not member.commits for member in lost_members):
         print_note(
             "a lost transaction may have been committed elsewhere, so check the application's data"
         )
@@ -133,7 +138,7 @@ async def abort_transaction(
     content = {
         "transactional_id": transactional_id,
         "aborted": result.aborted,
-        "lost": list(map(asdict, lost)),
+        "lost": list(map(asdict, lost_members)),
         "dry_run": dry_run,
     }
     print_result(text, content, output)
@@ -144,29 +149,35 @@ def _describe_abort_actions(result: TransactionAbort, *, done: bool) -> list[str
 
     They are in the past tense if `done` is set.
     """
-    before = result.before
+    description = result.before
     steps = []
-    name = before.transaction.transactional_id
-    aborts = "aborted" if done else "abort"
+    transactional_id = description.transaction.transactional_id
+    abort_verb = "aborted" if done else "abort"
     if result.aborted:
-        running = before.transaction
-        places = _participant_counts_text(running.partition_count, running.group_count)
-        age = format_duration(running.open_ms)
-        steps.append(
-            f"{aborts} the transaction of {name} (open for {age}{f' in {places}' if places else ''})"
+        running_transaction = description.transaction
+        participants_text = _participant_counts_text(
+            running_transaction.partition_count, running_transaction.group_count
         )
-    for commits, verb in ((False, aborts), (True, "committed" if done else "commit")):
-        if lost := [each for each in before.members if each.lost and each.commits == commits]:
-            steps.append(f"{verb} the lost transaction of {name} in {_participants_text(lost)}")
+        age = format_duration(running_transaction.open_ms)
+        steps.append(
+            f"{abort_verb} the transaction of {transactional_id} (open for {age}{f' in {participants_text}' if participants_text else ''})"
+        )
+    for commits, verb in ((False, abort_verb), (True, "committed" if done else "commit")):
+        if lost_members := [
+            member for member in description.members if member.lost and member.commits == commits
+        ]:
+            steps.append(
+                f"{verb} the lost transaction of {transactional_id} in {_participants_text(lost_members)}"
+            )
     return steps
 
 
 def _participants_text(members: Sequence[TransactionMember]) -> str:
-    partitions = sum(bool(each.topic) for each in members)
-    groups = sum(bool(each.group) for each in members)
-    if hidden := len(members) - partitions - groups:
-        return format_count(partitions + groups + hidden, "place")
-    return _participant_counts_text(partitions, groups)
+    partition_count = sum(bool(member.topic) for member in members)
+    group_count = sum(bool(member.group) for member in members)
+    if hidden_count := len(members) - partition_count - group_count:
+        return format_count(partition_count + group_count + hidden_count, "place")
+    return _participant_counts_text(partition_count, group_count)
 
 
 def _participant_counts_text(partitions: int, groups: int) -> str:
@@ -174,33 +185,35 @@ def _participant_counts_text(partitions: int, groups: int) -> str:
     return " and ".join(format_count(count, noun) for count, noun in counts if count)
 
 
-def _note_unchecked_partitions(found: TransactionDescription) -> None:
-    if count := found.unchecked_partition_count:
+def _note_unchecked_partitions(description: TransactionDescription) -> None:
+    if count := description.unchecked_partition_count:
         print_note(
             f"{format_count(count, 'partition')} could not be searched for lost transactions, for lack of"
             " a leader; 'streamlog doctor' says why"
         )
 
 
-def _transaction_row(each: TransactionListing) -> dict[str, Any]:
-    row = asdict(each)
+def _transaction_row(transaction: TransactionListing) -> dict[str, Any]:
+    row = asdict(transaction)
     return row | {key: Cell(row[key], None) for key in _COLUMNS if not row[key]}
 
 
-def _participant_row(each: TransactionMember) -> dict[str, Any]:
-    name = f"partition {each.topic}/{each.partition}" if each.topic else f"group {each.group}"
-    remark = "lost, but committed" if each.commits else "lost" if each.lost else None
+def _participant_row(member: TransactionMember) -> dict[str, Any]:
+    name = (
+        f"partition {member.topic}/{member.partition}" if member.topic else f"group {member.group}"
+    )
+    remark = "lost, but committed" if member.commits else "lost" if member.lost else None
     return {
-        "member": name if each.topic or each.group else "(hidden or deleted)",
-        "first_offset": each.first_offset,
+        "member": name if member.topic or member.group else "(hidden or deleted)",
+        "first_offset": member.first_offset,
         "remark": remark,
     }
 
 
-def _transaction_json(found: TransactionDescription) -> dict[str, Any]:
-    return asdict(found.transaction) | {
-        "members": list(map(asdict, found.members)),
-        "unchecked_partition_count": found.unchecked_partition_count,
+def _transaction_json(description: TransactionDescription) -> dict[str, Any]:
+    return asdict(description.transaction) | {
+        "members": list(map(asdict, description.members)),
+        "unchecked_partition_count": description.unchecked_partition_count,
     }
 
 

@@ -54,9 +54,11 @@ class BlockingTransaction:
         )
 
 
-def blocking_transactions_json(holds: Iterable[BlockingTransaction]) -> dict[str, Any]:
+def blocking_transactions_json(
+    blocking_transactions: Iterable[BlockingTransaction],
+) -> dict[str, Any]:
     """Return the field `held_by_transactions` for the JSON output of a `describe` command."""
-    return {"held_by_transactions": list(map(asdict, holds))}
+    return {"held_by_transactions": list(map(asdict, blocking_transactions))}
 
 
 async def find_blocking_transactions(
@@ -73,41 +75,47 @@ async def find_blocking_transactions(
     """
     from streamlog.client import ClientError
 
-    holds = []
+    blocking_transactions = []
 
     async def add_if_blocking(listed: TransactionListing) -> None:
         with suppress(ClientError):
             members = await _fetch_open_participants(admin, listed)
             partitions = [
-                f"{each.topic}/{each.partition}"
-                for each in members
-                if each.first_offset is not None and is_relevant(each.topic, each.partition)
+                f"{member.topic}/{member.partition}"
+                for member in members
+                if member.first_offset is not None and is_relevant(member.topic, member.partition)
             ]
-            has_staged = any(each.group == group for each in members)
+            has_staged = any(member.group == group for member in members)
             if partitions or has_staged:
-                name = listed.transactional_id
-                holds.append(
-                    BlockingTransaction(name, listed.state, listed.open_ms, partitions, has_staged)
+                transactional_id = listed.transactional_id
+                blocking_transactions.append(
+                    BlockingTransaction(
+                        transactional_id, listed.state, listed.open_ms, partitions, has_staged
+                    )
                 )
 
     with suppress(ClientError, TimeoutError):
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-            found = sorted(await admin.list_transactions(), key=lambda each: -each.open_ms)
-            old = [
-                each
-                for each in found
-                if each.state == "lost" or each.open_ms >= TRANSACTION_WAIT_SHOWN_MS
+            transactions = sorted(
+                await admin.list_transactions(), key=lambda transaction: -transaction.open_ms
+            )
+            old_transactions = [
+                transaction
+                for transaction in transactions
+                if transaction.state == "lost" or transaction.open_ms >= TRANSACTION_WAIT_SHOWN_MS
             ]
-            await asyncio.gather(*map(add_if_blocking, old[:TRANSACTIONS_DESCRIBED_MAX]))
-    return sorted(holds, key=lambda each: -each.open_ms)
+            await asyncio.gather(
+                *map(add_if_blocking, old_transactions[:TRANSACTIONS_DESCRIBED_MAX])
+            )
+    return sorted(blocking_transactions, key=lambda transaction: -transaction.open_ms)
 
 
 async def _fetch_open_participants(
-    admin: Admin, listed: TransactionListing
+    admin: Admin, listing: TransactionListing
 ) -> list[TransactionMember]:
     """Return the partitions and groups where a transaction is still open. Raises ClientError."""
-    now = await admin.describe_transaction(listed.transactional_id)
-    is_lost = listed.state == "lost"
-    if not is_lost and now.transaction.serial != listed.serial:
+    description = await admin.describe_transaction(listing.transactional_id)
+    is_lost = listing.state == "lost"
+    if not is_lost and description.transaction.serial != listing.serial:
         return []  # It has ended, and its producer has begun the next one.
-    return [each for each in now.members if each.lost == is_lost]
+    return [member for member in description.members if member.lost == is_lost]

@@ -80,8 +80,10 @@ def _convert_record_by_record(
 def _convert_column_by_column(
     slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
 ) -> pa.StructArray:
-    values = _BinaryArrayBuilder(sum(each.batch.uncompressed_bytes for each in slices))
-    topics = []
+    values = _BinaryArrayBuilder(
+        sum(batch_slice.batch.uncompressed_bytes for batch_slice in slices)
+    )
+    topics_and_counts = []
     partitions = []
     offsets = []
     timestamps = []
@@ -89,20 +91,20 @@ def _convert_column_by_column(
     headers = []
     for topic, batch, _, _ in slices:
         columns = decode_columns(batch, topic, decompressor)
-        topics.append((topic, columns.length))
+        topics_and_counts.append((topic, columns.length))
         partitions.append(array("i", [batch.partition]) * columns.length)
         offsets.append(columns.offsets)
         timestamps.append(columns.timestamps_ms)
         keys.append(_binary_array(pa.binary(), columns.keys))
         values.append(columns.values)
         headers.append(_headers_array(columns))
-    length = sum(count for _, count in topics)
-    names = [
+    length = sum(count for _, count in topics_and_counts)
+    topic_arrays = [
         pa.repeat(pa.scalar(topic, pa.string()), sum(count for _, count in run))
-        for topic, run in groupby(topics, itemgetter(0))
+        for topic, run in groupby(topics_and_counts, itemgetter(0))
     ]
     fields = [
-        pa.concat_arrays(names),
+        pa.concat_arrays(topic_arrays),
         _array_from_buffers(pa.int32(), length, None, b"".join(partitions)),
         _array_from_buffers(pa.int64(), length, None, b"".join(offsets)),
         _array_from_buffers(_TIMESTAMP, length, None, b"".join(timestamps)),
@@ -145,15 +147,17 @@ class _BinaryArrayBuilder:
 
 
 def _headers_array(columns: Columns) -> pa.ListArray:
-    items = _NO_HEADERS
+    header_structs = _NO_HEADERS
     if columns.header_names.length:
         fields = (
             _binary_array(pa.string(), columns.header_names),
             _binary_array(pa.binary(), columns.header_values),
         )
-        items = _array_from_buffers(_HEADER, columns.header_names.length, None, children=fields)
+        header_structs = _array_from_buffers(
+            _HEADER, columns.header_names.length, None, children=fields
+        )
     return _array_from_buffers(
-        _HEADERS, columns.length, None, columns.header_offsets, children=[items]
+        _HEADERS, columns.length, None, columns.header_offsets, children=[header_structs]
     )
 
 
@@ -162,7 +166,7 @@ def _binary_array(kind: pa.DataType, column: BinaryColumn) -> pa.Array:
 
 
 def _array_from_buffers(
-    kind: pa.DataType, length: int, *buffers: bytes | None, children: Sequence[pa.Array] = ()
+    arrow_type: pa.DataType, length: int, *buffers: bytes | None, children: Sequence[pa.Array] = ()
 ) -> pa.Array:
-    wrapped = [None if each is None else pa.py_buffer(each) for each in buffers]
-    return pa.Array.from_buffers(kind, length, wrapped, children=children)
+    arrow_buffers = [None if buffer is None else pa.py_buffer(buffer) for buffer in buffers]
+    return pa.Array.from_buffers(arrow_type, length, arrow_buffers, children=children)

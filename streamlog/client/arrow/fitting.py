@@ -42,12 +42,12 @@ def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueCon
 
         def fit(value: Any) -> object:
             try:
-                converted = convert(value)
+                converted_value = convert(value)
             except (ValueError, ArithmeticError):
-                converted = None
-            if converted is None:
+                converted_value = None
+            if converted_value is None:
                 raise _type_mismatch_error(value, kind)
-            return converted
+            return converted_value
 
         return fit
 
@@ -66,33 +66,38 @@ def _struct_converter(
 
 
 def _map_converter(
-    kind: pa.DataType, fit_key: ValueConverter, fit_item: ValueConverter
+    kind: pa.DataType, convert_key: ValueConverter, convert_value: ValueConverter
 ) -> ValueConverter:
     def fit(value: Any) -> object:
-        pairs = list(value.items()) if type(value) is dict else value
-        if type(pairs) is not list or (pairs and type(pairs[0]) is not tuple):
+        map_entries = list(value.items()) if type(value) is dict else value
+        if type(map_entries) is not list or (map_entries and type(map_entries[0]) is not tuple):
             raise _type_mismatch_error(value, kind)
-        return [(fit_key(key), _convert_nested(str(key), fit_item, item)) for key, item in pairs]
+        return [
+            (convert_key(key), _convert_nested(str(key), convert_value, entry_value))
+            for key, entry_value in map_entries
+        ]
 
     return fit
 
 
-def _list_converter(kind: pa.DataType, fit_item: ValueConverter) -> ValueConverter:
+def _list_converter(kind: pa.DataType, convert_element: ValueConverter) -> ValueConverter:
     def fit(value: Any) -> object:
         if type(value) is not list:
             raise _type_mismatch_error(value, kind)
-        return [_convert_nested(index, fit_item, item) for index, item in enumerate(value)]
+        return [
+            _convert_nested(index, convert_element, element) for index, element in enumerate(value)
+        ]
 
     return fit
 
 
-def _convert_nested(step: str | int, fit: ValueConverter, value: Any) -> object:
-    """Convert a struct's field, a map's value or a list's item with `fit`.
+def _convert_nested(step: str | int, convert: ValueConverter, value: Any) -> object:
+    """Convert a struct's field, a map's value or a list's item with `convert`.
 
     If that raises InvalidPayload, add `step` (the name or the index) to the error's field path.
     """
     try:
-        return None if value is None else fit(value)
+        return None if value is None else convert(value)
     except InvalidPayload as error:
         error.path.insert(0, step)
         raise
@@ -103,46 +108,56 @@ def _type_mismatch_error(value: object, kind: pa.DataType) -> InvalidPayload:
     return InvalidPayload(f"is {short_repr(value)}, which a column of the type {name} cannot hold")
 
 
-def _scalar_converter(kind: pa.DataType, text: Callable[[Any], str]) -> Callable[[Any], object]:
+def _scalar_converter(kind: pa.DataType, to_text: Callable[[Any], str]) -> Callable[[Any], object]:
     """Return a function that converts a Python value for a scalar Arrow type, or gives None if unfit."""
     if pa.types.is_integer(kind):
-        low = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
-        return _integer_converter(low, low + (1 << kind.bit_width))
+        minimum = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
+        return _integer_converter(minimum, minimum + (1 << kind.bit_width))
     if pa.types.is_floating(kind):
-        return lambda v: float(v) if type(v) in (float, int, json_types.JsonNumberText) else None
+        return lambda value: (
+            float(value) if type(value) in (float, int, json_types.JsonNumberText) else None
+        )
     if pa.types.is_decimal(kind):
         unit = Decimal(1).scaleb(-kind.scale)
-        exact = Context(kind.precision, traps=[Inexact, InvalidOperation])
-        return lambda v: exact.quantize(v, unit) if type(v) in (Decimal, int) else None
+        exact_context = Context(kind.precision, traps=[Inexact, InvalidOperation])
+        return lambda value: (
+            exact_context.quantize(value, unit) if type(value) in (Decimal, int) else None
+        )
     if pa.types.is_timestamp(kind) and kind.unit == "ns":
         return _to_nanosecond_timestamp
     if kind == pa.string():
-        return lambda v: _checked_utf8(v if type(v) is str else text(v))
+        return lambda value: _checked_utf8(value if type(value) is str else to_text(value))
     if kind == pa.binary():
-        return lambda v: v if type(v) is bytes else (v if type(v) is str else text(v)).encode()
-    for is_kind, wanted in (
+        return lambda value: (
+            value
+            if type(value) is bytes
+            else (value if type(value) is str else to_text(value)).encode()
+        )
+    for is_kind, python_type in (
         (pa.types.is_boolean, bool),
         (pa.types.is_timestamp, datetime),
         (pa.types.is_date, date),
         (pa.types.is_time, time),
     ):
         if is_kind(kind):
-            return lambda v: v if type(v) is wanted else None  # The loop ends here.
+            return lambda value: (
+                value if type(value) is python_type else None
+            )  # The loop ends here.
     raise ValueError(f"values with a registered schema cannot be read as the type {kind}")
 
 
-def _integer_converter(low: int, end: int) -> Callable[[Any], object]:
+def _integer_converter(minimum: int, exclusive_maximum: int) -> Callable[[Any], object]:
     def convert(value: Any) -> object:
         if type(value) is float and value.is_integer():  # In JSON Schema, 1.0 is an integer.
             value = int(value)
-        return value if type(value) is int and low <= value < end else None
+        return value if type(value) is int and minimum <= value < exclusive_maximum else None
 
     return convert
 
 
 def _to_nanosecond_timestamp(value: Any) -> object:
-    fits = type(value) is int or (type(value) is datetime and value.year in _NANOS_YEARS)
-    return value if fits else None
+    is_in_range = type(value) is int or (type(value) is datetime and value.year in _NANOS_YEARS)
+    return value if is_in_range else None
 
 
 def _checked_utf8(text: str) -> str:
@@ -157,14 +172,14 @@ def _dump_plain_json(value: object) -> str:
 
 
 def _to_text(value: object) -> str:
-    ready = _to_json_value(value)
-    return ready if isinstance(ready, str) else _dumps(ready)
+    json_value = _to_json_value(value)
+    return json_value if isinstance(json_value, str) else _dumps(json_value)
 
 
 def _to_json_value(value: object) -> object:
     match value:
         case dict():
-            return {name: _to_json_value(each) for name, each in value.items()}
+            return {name: _to_json_value(field_value) for name, field_value in value.items()}
         case list() | tuple():
             return list(map(_to_json_value, value))
         case date() | time():

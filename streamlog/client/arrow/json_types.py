@@ -28,10 +28,10 @@ class JsonNumberText(str):
 
 def load(value: bytes) -> dict[str, Any]:
     """Parse exactly one JSON object. Raises ValueError or RecursionError for anything else."""
-    found = _DECODER.decode(value.decode())
-    if not isinstance(found, dict):
+    parsed_value = _DECODER.decode(value.decode())
+    if not isinstance(parsed_value, dict):
         raise ValueError(f"it begins with {value[:20].decode(errors='ignore')!r}")  # noqa: TRY004
-    return found
+    return parsed_value
 
 
 def dump(value: object, kind: pa.DataType | None) -> str:
@@ -42,12 +42,18 @@ def dump(value: object, kind: pa.DataType | None) -> str:
     if kind == pa.string() and value is not None and type(value) is not str:
         value = dump(value, None)
     if isinstance(value, dict):
-        kinds = _field_types(kind) if isinstance(kind, pa.StructType) else dict.fromkeys(value)
-        pairs = [f"{_encode(k)}:{dump(v, kinds[k])}" for k, v in value.items() if k in kinds]
-        return f"{{{','.join(pairs)}}}"
+        types_by_field = (
+            _field_types(kind) if isinstance(kind, pa.StructType) else dict.fromkeys(value)
+        )
+        json_members = [
+            f"{_encode(name)}:{dump(field_value, types_by_field[name])}"
+            for name, field_value in value.items()
+            if name in types_by_field
+        ]
+        return f"{{{','.join(json_members)}}}"
     if isinstance(value, list):
-        item = kind.value_type if isinstance(kind, pa.ListType) else None
-        return f"[{','.join([dump(each, item) for each in value])}]"
+        element_type = kind.value_type if isinstance(kind, pa.ListType) else None
+        return f"[{','.join([dump(element, element_type) for element in value])}]"
     return str(value) if isinstance(value, JsonNumberText) else _encode(value)
 
 
@@ -63,12 +69,14 @@ def arrow_type_of(value: object, depth: int = 0) -> pa.DataType:
         case JsonNumberText():
             return pa.float64()
         case dict() if depth < DEPTH_MAX:
-            return pa.struct({name: arrow_type_of(each, depth + 1) for name, each in value.items()})
+            return pa.struct(
+                {name: arrow_type_of(field_value, depth + 1) for name, field_value in value.items()}
+            )
         case list() if depth < DEPTH_MAX:
-            item = pa.null()
-            for each in value:
-                item = common_type(item, arrow_type_of(each, depth + 1))
-            return pa.list_(item)
+            element_type = pa.null()
+            for element in value:
+                element_type = common_type(element_type, arrow_type_of(element, depth + 1))
+            return pa.list_(element_type)
         case _:
             return pa.string()
 
@@ -78,13 +86,13 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
 
     Raises ValueError if it would have more than `FIELDS_MAX` fields.
     """
-    both = common_type(known, found)
-    if both != known and field_count(both) > FIELDS_MAX:
+    widened_type = common_type(known, found)
+    if widened_type != known and field_count(widened_type) > FIELDS_MAX:
         raise ValueError(
             f"the JSON values have more than {FIELDS_MAX:,} different fields; name those that you"
             " need in a schema, where a string takes a whole object as JSON text"
         )
-    return both
+    return widened_type
 
 
 def to_storable_schema(known: pa.StructType) -> pa.Schema:
@@ -100,11 +108,11 @@ def _field_types(kind: pa.StructType) -> dict[str, pa.DataType]:
     return {field.name: field.type for field in kind}
 
 
-def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+def _dict_without_duplicates(json_members: list[tuple[str, Any]]) -> dict[str, Any]:
+    values_by_name = dict(json_members)
+    if len(values_by_name) < len(json_members):
         raise ValueError("it has two fields with the same name")
-    return found
+    return values_by_name
 
 
 def _reject_nan_or_infinity(name: str) -> NoReturn:

@@ -46,50 +46,63 @@ class JsonValueDecoder:
 
         A null or invalid value gives a null in every array.
         """
-        invalid: ProblemsByRow = {}
+        problems_by_row: ProblemsByRow = {}
         try:
             table = _parse_into_table(values, self.schema)
         except pa.ArrowInvalid:
-            parts = [
-                self._decode_slice(part, first, invalid)
-                for first, part in _split_into_slices(values)
+            slice_tables = [
+                self._decode_slice(value_slice, first_row, problems_by_row)
+                for first_row, value_slice in _split_into_slices(values)
             ]
-            table = pa.concat_tables(parts or [self._null_row[:0]])
-        return [column.combine_chunks() for column in table.columns], invalid
+            table = pa.concat_tables(slice_tables or [self._null_row[:0]])
+        return [column.combine_chunks() for column in table.columns], problems_by_row
 
-    def _decode_slice(self, values: pa.BinaryArray, first: int, invalid: ProblemsByRow) -> pa.Table:
-        """Parse a part of a batch's JSON values, which begins at row `first`, into an Arrow table.
+    def _decode_slice(
+        self, values: pa.BinaryArray, first_row: int, problems_by_row: ProblemsByRow
+    ) -> pa.Table:
+        """Parse a part of a batch's JSON values, which begins at `first_row`, into an Arrow table.
 
         If Arrow's parser refuses them, rewrite each value in Python to match the schema, and try again.
-        The problems of values that still fail are added to `invalid`.
+        The problems of values that still fail are added to `problems_by_row`.
         """
         try:
             return _parse_into_table(values, self.schema)
         except pa.ArrowInvalid:
-            kind = pa.struct(self.schema)
-        rewritten = []
-        for row, value in enumerate(values.fill_null(b"{}").to_pylist(), first):
+            struct_type = pa.struct(self.schema)
+        rewritten_values = []
+        for row, value in enumerate(values.fill_null(b"{}").to_pylist(), first_row):
             try:
-                rewritten.append(json_types.dump(json_types.load(value), kind).encode())
+                rewritten_values.append(
+                    json_types.dump(json_types.load(value), struct_type).encode()
+                )
             except (ValueError, RecursionError) as error:
-                invalid[row] = f"is not a JSON object ({error})"
-                rewritten.append(b"{}")
-        return self._parse_by_bisection(pa.array(rewritten), first, invalid)
+                problems_by_row[row] = f"is not a JSON object ({error})"
+                rewritten_values.append(b"{}")
+        return self._parse_by_bisection(pa.array(rewritten_values), first_row, problems_by_row)
 
     def _parse_by_bisection(
-        self, objects: pa.BinaryArray, first: int, invalid: ProblemsByRow
+        self, objects: pa.BinaryArray, first_row: int, problems_by_row: ProblemsByRow
     ) -> pa.Table:
         """Parse the objects in ever smaller halves, to find the rows that do not fit the schema."""
         try:
             return _parse_into_table(objects, self.schema)
         except pa.ArrowInvalid as error:
             if len(objects) == 1:
-                invalid[first] = f"does not fit the schema ({str(error).removesuffix(' in row 0')})"
+                problems_by_row[first_row] = (
+                    f"does not fit the schema ({str(error).removesuffix(' in row 0')})"
+                )
                 return self._null_row
-        half = len(objects) // 2
-        before = self._parse_by_bisection(objects[:half], first, invalid)
+        half_count = len(objects) // 2
+        first_half_table = self._parse_by_bisection(
+            objects[:half_count], first_row, problems_by_row
+        )
         return pa.concat_tables(
-            [before, self._parse_by_bisection(objects[half:], first + half, invalid)]
+            [
+                first_half_table,
+                self._parse_by_bisection(
+                    objects[half_count:], first_row + half_count, problems_by_row
+                ),
+            ]
         )
 
 
@@ -99,25 +112,25 @@ def infer_type(values: pa.BinaryArray, known: pa.StructType) -> tuple[pa.StructT
     Return the wider type, and the problem of each row that is not a JSON object. Raises ValueError for
     too many fields.
     """
-    invalid: ProblemsByRow = {}
+    problems_by_row: ProblemsByRow = {}
     if _all_fit_type(values, known):
-        return known, invalid
-    for first, part in _split_into_slices(values):
-        if _all_fit_type(part, known):
+        return known, problems_by_row
+    for first_row, value_slice in _split_into_slices(values):
+        if _all_fit_type(value_slice, known):
             continue
-        for row, value in enumerate(part.fill_null(b"{}").to_pylist(), first):
+        for row, value in enumerate(value_slice.fill_null(b"{}").to_pylist(), first_row):
             try:
-                found = json_types.arrow_type_of(json_types.load(value))
+                value_type = json_types.arrow_type_of(json_types.load(value))
             except (ValueError, RecursionError) as error:
-                invalid[row] = f"is not a JSON object ({error})"
+                problems_by_row[row] = f"is not a JSON object ({error})"
             else:
-                known = json_types.widen_struct(known, found)
-    return known, invalid
+                known = json_types.widen_struct(known, value_type)
+    return known, problems_by_row
 
 
 def _split_into_slices(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryArray]]:
-    for first in range(0, len(values), SLICE_ROWS):
-        yield first, values.slice(first, SLICE_ROWS)
+    for first_row in range(0, len(values), SLICE_ROWS):
+        yield first_row, values.slice(first_row, SLICE_ROWS)
 
 
 def _all_fit_type(values: pa.BinaryArray, kind: pa.StructType) -> bool:

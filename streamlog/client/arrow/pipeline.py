@@ -46,10 +46,10 @@ async def read_record_batches(
     """
     is_empty = True
     if layout.needs_registered_schemas:
-        converted = _decode_with_schemas(layout, scan, cache, threads)
+        converted_batches = _decode_with_schemas(layout, scan, cache, threads)
     else:
-        converted = _map_in_threads(layout.convert_batch, scan, threads)
-    async with aclosing(converted) as batches:
+        converted_batches = _map_in_threads(layout.convert_batch, scan, threads)
+    async with aclosing(converted_batches) as batches:
         async for batch in batches:
             is_empty = False
             yield batch
@@ -62,18 +62,18 @@ async def infer_schema(scan: OffsetRangeScan, keep_invalid: bool, threads: int |
 
     Raises ClientError, or ValueError if there are too many fields.
     """
-    known = pa.struct([])
+    known_type = pa.struct([])
 
     def infer(batch: pa.RecordBatch) -> pa.StructType:
-        found, invalid = infer_type(batch["value"], known)
-        if invalid and not keep_invalid:
-            raise InvalidValue(batch, invalid)
-        return found
+        batch_type, problems_by_row = infer_type(batch["value"], known_type)
+        if problems_by_row and not keep_invalid:
+            raise InvalidValue(batch, problems_by_row)
+        return batch_type
 
     async with aclosing(_map_in_threads(infer, scan, threads)) as types:
-        async for found in types:
-            known = json_types.widen_struct(known, found)
-    return json_types.to_storable_schema(known)
+        async for batch_type in types:
+            known_type = json_types.widen_struct(known_type, batch_type)
+    return json_types.to_storable_schema(known_type)
 
 
 async def infer_registered_schema(
@@ -85,29 +85,36 @@ async def infer_registered_schema(
     JSON. Raises ClientError, or ValueError if there are too many fields. If no value has a registered
     schema, the result is the same as from `infer_schema`.
     """
-    plain = pa.struct([])
-    registered: pa.StructType | None = None
+    plain_json_type = pa.struct([])
+    registered_type: pa.StructType | None = None
 
     def infer(batch: pa.RecordBatch) -> tuple[pa.RecordBatch, list[int], Any]:
-        ids = find_schema_ids(batch["value"])
-        return batch, ids, None if ids else ([], *infer_type(batch["value"], plain))
+        schema_ids = find_schema_ids(batch["value"])
+        return (
+            batch,
+            schema_ids,
+            None if schema_ids else ([], *infer_type(batch["value"], plain_json_type)),
+        )
 
     async with aclosing(_map_in_threads(infer, scan, threads)) as batches:
-        async for batch, ids, outcome in batches:
-            types, found, invalid = outcome or await asyncio.to_thread(
-                registered_values.infer_type, batch["value"], await load_schemas(cache, ids), plain
+        async for batch, schema_ids, outcome in batches:
+            schema_types, batch_json_type, problems_by_row = outcome or await asyncio.to_thread(
+                registered_values.infer_type,
+                batch["value"],
+                await load_schemas(cache, schema_ids),
+                plain_json_type,
             )
-            if invalid and not keep_invalid:
-                raise InvalidValue(batch, invalid)
-            plain = json_types.widen_struct(plain, found)
-            if types:
-                known = pa.struct([]) if registered is None else registered
-                registered = await asyncio.to_thread(
-                    reduce, registered_values.widen_struct, types, known
+            if problems_by_row and not keep_invalid:
+                raise InvalidValue(batch, problems_by_row)
+            plain_json_type = json_types.widen_struct(plain_json_type, batch_json_type)
+            if schema_types:
+                known_type = pa.struct([]) if registered_type is None else registered_type
+                registered_type = await asyncio.to_thread(
+                    reduce, registered_values.widen_struct, schema_types, known_type
                 )
-    if registered is None:
-        return json_types.to_storable_schema(plain)
-    return registered_values.merge_into_arrow_schema(registered, plain)
+    if registered_type is None:
+        return json_types.to_storable_schema(plain_json_type)
+    return registered_values.merge_into_arrow_schema(registered_type, plain_json_type)
 
 
 async def _decode_with_schemas(
@@ -118,11 +125,13 @@ async def _decode_with_schemas(
     One batch is converted at a time, because these values are decoded in Python, on one core.
     """
     async with aclosing(
-        _map_in_threads(lambda b: (b, find_schema_ids(b["value"])), scan, threads)
+        _map_in_threads(
+            lambda raw_batch: (raw_batch, find_schema_ids(raw_batch["value"])), scan, threads
+        )
     ) as batches:
-        async for batch, ids in batches:
+        async for batch, schema_ids in batches:
             yield await asyncio.to_thread(
-                layout.convert_batch, batch, await load_schemas(cache, ids)
+                layout.convert_batch, batch, await load_schemas(cache, schema_ids)
             )
 
 
@@ -134,30 +143,36 @@ async def _map_in_threads(
         threads = min(_available_cores(), DEFAULT_THREADS_MAX)
     threads = checked_int("threads", threads, 1, THREADS_MAX)
     pool = ThreadPoolExecutor(threads, "streamlog arrow")
-    pending: deque[Future[ResultT]] = deque()
+    pending_futures: deque[Future[ResultT]] = deque()
     try:
         async for chunk in _read_in_chunks(scan):
-            pending.append(pool.submit(lambda slices: function(to_record_batch(slices)), chunk))
-            if len(pending) > threads:
-                yield await asyncio.wrap_future(pending.popleft())
-        while pending:
-            yield await asyncio.wrap_future(pending.popleft())
+            pending_futures.append(
+                pool.submit(lambda slices: function(to_record_batch(slices)), chunk)
+            )
+            if len(pending_futures) > threads:
+                yield await asyncio.wrap_future(pending_futures.popleft())
+        while pending_futures:
+            yield await asyncio.wrap_future(pending_futures.popleft())
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
 
 
 async def _read_in_chunks(scan: OffsetRangeScan) -> AsyncGenerator[list[BatchSlice], None]:
     chunk: list[BatchSlice] = []
-    size_bytes = records = 0
-    async for each in scan.batch_slices():
-        chunk.append(each)
-        size_bytes += each.batch.uncompressed_bytes
-        records += each.batch.record_count
-        if size_bytes >= CHUNK_BYTES or records >= CHUNK_RECORDS or len(chunk) >= CHUNK_BATCHES:
+    size_bytes = record_count = 0
+    async for batch_slice in scan.batch_slices():
+        chunk.append(batch_slice)
+        size_bytes += batch_slice.batch.uncompressed_bytes
+        record_count += batch_slice.batch.record_count
+        if (
+            size_bytes >= CHUNK_BYTES
+            or record_count >= CHUNK_RECORDS
+            or len(chunk) >= CHUNK_BATCHES
+        ):
             yield chunk
             chunk = []
             size_bytes = 0
-            records = 0
+            record_count = 0
     if chunk:
         yield chunk
 

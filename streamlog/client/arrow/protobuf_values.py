@@ -41,16 +41,16 @@ class ProtobufValueDecoder:
     def decode(self, values: pa.BinaryArray) -> tuple[list[pa.Array], dict[int, str]]:
         """Parse protobuf values into one Arrow array per field. Also return the problems by row."""
         rows: list[object] = [None] * len(values)
-        invalid = {}
+        problems_by_row = {}
         for row, value in enumerate(values.to_pylist()):
             try:
                 if value is not None:
                     rows[row] = self._message_to_row(self._message_class.FromString(value))
             except (DecodeError, ValueError) as error:
-                invalid[row] = (
+                problems_by_row[row] = (
                     f"is not a valid {self._message_class.DESCRIPTOR.full_name} ({error})"
                 )
-        return pa.array(rows, self._row_type).flatten(), invalid
+        return pa.array(rows, self._row_type).flatten(), problems_by_row
 
 
 def message_type_and_converter(descriptor: Any, may_expand: MayExpand) -> Conversion:
@@ -82,33 +82,42 @@ def _field_type_and_converter(
     field: Any, parents: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
-        parts = field.message_type.fields
-        (key, _), (kind, convert) = (
-            _element_type_and_converter(each, parents, may_expand) for each in parts
+        entry_fields = field.message_type.fields
+        (key_type, _), (value_type, convert) = (
+            _element_type_and_converter(entry_field, parents, may_expand)
+            for entry_field in entry_fields
         )
-        return pa.map_(key, kind), lambda items: [(k, convert(items[k])) for k in sorted(items)]
-    kind, convert = _element_type_and_converter(field, parents, may_expand)
+        return pa.map_(key_type, value_type), lambda map_entries: [
+            (entry_key, convert(map_entries[entry_key])) for entry_key in sorted(map_entries)
+        ]
+    value_type, convert = _element_type_and_converter(field, parents, may_expand)
     # Protobuf 6 replaces `label` by `is_repeated`.
     if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
-        return pa.list_(kind), lambda items: list(map(convert, items))
-    return kind, convert
+        return pa.list_(value_type), lambda elements: list(map(convert, elements))
+    return value_type, convert
 
 
 def _element_type_and_converter(
     field: Any, parents: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
     if field.enum_type is not None:
-        names = {each.number: each.name for each in reversed(field.enum_type.values)}
-        return pa.string(), lambda number: names.get(number) or str(number)
+        names_by_number = {
+            enum_value.number: enum_value.name for enum_value in reversed(field.enum_type.values)
+        }
+        return pa.string(), lambda number: names_by_number.get(number) or str(number)
     if field.type == field.TYPE_STRING:  # proto2 hands out bytes when they are not UTF-8
         return pa.string(), lambda text: text if isinstance(text, str) else text.decode()
-    nested = field.message_type
-    if nested is None:
+    message_type = field.message_type
+    if message_type is None:
         return _SCALARS.get(field.cpp_type, pa.binary()), lambda value: value
-    if nested.full_name == "google.protobuf.Timestamp":
+    if message_type.full_name == "google.protobuf.Timestamp":
         return pa.timestamp("us", "UTC"), lambda time: time.ToMicroseconds()
-    count = len(nested.fields)
-    if nested.full_name in parents or not count or not may_expand(len(parents), count):
+    field_count = len(message_type.fields)
+    if (
+        message_type.full_name in parents
+        or not field_count
+        or not may_expand(len(parents), field_count)
+    ):
         # Arrow has no recursive types, Parquet no empty ones.
         return pa.binary(), lambda message: message.SerializePartialToString()
-    return _struct_type_and_converter(nested, parents, may_expand)
+    return _struct_type_and_converter(message_type, parents, may_expand)

@@ -57,9 +57,13 @@ def find_schema_ids(values: pa.BinaryArray) -> list[int]:
 
     A value that has no schema may begin with bytes that look like an id, and is included too.
     """
-    headed = values.filter(pc.starts_with(values, "\0"))
-    headers = pc.unique(pc.binary_slice(headed, 0, HEADER_BYTES)).to_pylist()
-    return sorted(found[0] for found in map(split_header, headers) if found and found[0])
+    values_with_header = values.filter(pc.starts_with(values, "\0"))
+    headers = pc.unique(pc.binary_slice(values_with_header, 0, HEADER_BYTES)).to_pylist()
+    return sorted(
+        parsed_header[0]
+        for parsed_header in map(split_header, headers)
+        if parsed_header and parsed_header[0]
+    )
 
 
 async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
@@ -69,23 +73,23 @@ async def load_schemas(cache: SchemaCache, ids: list[int]) -> SchemasById:
     `keep_invalid` good records would otherwise become rows without fields.
     """
     schemas: dict[int, Schema | str] = {}
-    misses = 0
+    failed_lookup_count = 0
     for schema_id in ids:
-        why = "which was not looked up, because too many other ids are unknown"
+        problem = "which was not looked up, because too many other ids are unknown"
         try:
-            if misses < FAILED_LOOKUPS_MAX or cache.has(schema_id):
+            if failed_lookup_count < FAILED_LOOKUPS_MAX or cache.has(schema_id):
                 schemas[schema_id] = await cache.get(schema_id)
                 continue
         except RegistryAbsent:
             return {}
         except SchemaUnknown:
-            why = "which the registry does not have"
+            problem = "which the registry does not have"
         except PermissionDenied as error:
-            why = f"which you may not read ({error.message})"
+            problem = f"which you may not read ({error.message})"
         except SchemaRejected as error:
-            why = f"which cannot be parsed ({error.message})"
-        misses += 1
-        schemas[schema_id] = f"begins with the id of schema {schema_id}, {why}"
+            problem = f"which cannot be parsed ({error.message})"
+        failed_lookup_count += 1
+        schemas[schema_id] = f"begins with the id of schema {schema_id}, {problem}"
     return schemas
 
 
@@ -109,13 +113,13 @@ def infer_type(
     store the plain JSON values, and the problem of each invalid row. Raises ValueError for too many
     fields.
     """
-    groups, plain, invalid = _group_by_schema(values, schemas)
-    others = pa.array(map(plain.get, range(len(values))), pa.binary())
-    known, not_json = json_values.infer_type(others, known)
+    groups, plain_values_by_row, problems_by_row = _group_by_schema(values, schemas)
+    plain_values = pa.array(map(plain_values_by_row.get, range(len(values))), pa.binary())
+    known, json_problems_by_row = json_values.infer_type(plain_values, known)
     return (
         [_as_row_type(_arrow_type_and_converter(group)[0]) for group in groups],
         known,
-        invalid | not_json,
+        problems_by_row | json_problems_by_row,
     )
 
 
@@ -126,9 +130,9 @@ def widen_struct(known: pa.StructType, found: pa.StructType) -> pa.StructType:
     """
     from streamlog.client.arrow.schema_types import FIELDS_MAX, TooManyFields
 
-    if field_count(both := common_type(known, found)) > FIELDS_MAX:
+    if field_count(widened_type := common_type(known, found)) > FIELDS_MAX:
         raise TooManyFields
-    return both
+    return widened_type
 
 
 def merge_into_arrow_schema(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
@@ -149,7 +153,7 @@ class RegisteredValueDecoder:
     """
 
     def __init__(self, schema: pa.Schema) -> None:
-        self.schema = pa.schema([each.with_nullable(True) for each in schema])
+        self.schema = pa.schema([field.with_nullable(True) for field in schema])
         self._row_type = pa.struct(self.schema)
         self._value_to_row = converter_for(self._row_type)
         self._convert_plain_json = converter_for(self._row_type, is_plain_json=True)
@@ -162,88 +166,102 @@ class RegisteredValueDecoder:
 
         A null or invalid value gives a null in every array.
         """
-        groups, plain, invalid = _group_by_schema(values, schemas)
+        groups, plain_values_by_row, problems_by_row = _group_by_schema(values, schemas)
         rows: list[object] = [None] * len(values)
         for group in groups:
-            own, convert = _arrow_type_and_converter(group)
-            is_row = _as_row_type(own) == own
-            decoded = _decode_payloads(
-                group, self._warn_on_dropped_fields(group, own, convert), invalid
+            schema_arrow_type, convert = _arrow_type_and_converter(group)
+            is_row = _as_row_type(schema_arrow_type) == schema_arrow_type
+            decoded_rows = _decode_payloads(
+                group,
+                self._warn_on_dropped_fields(group, schema_arrow_type, convert),
+                problems_by_row,
             )
             if group.schema.schema_type == SchemaType.PROTOBUF:
-                if own == self._row_type:
-                    for row, value in decoded:
+                if schema_arrow_type == self._row_type:
+                    for row, value in decoded_rows:
                         rows[row] = value
                     continue
                 messages = dict(
-                    decoded
+                    decoded_rows
                 )  # Arrow turns them into the values that `converter_for` takes.
-                decoded = zip(messages, pa.array(messages.values(), own).to_pylist(), strict=True)
-            for row, value in decoded:
-                rows[row] = _convert_or_mark_invalid(
-                    self._value_to_row, value if is_row else {"value": value}, row, invalid
+                decoded_rows = zip(
+                    messages,
+                    pa.array(messages.values(), schema_arrow_type).to_pylist(),
+                    strict=True,
                 )
-        for row, data in plain.items():
+            for row, value in decoded_rows:
+                rows[row] = _convert_or_mark_invalid(
+                    self._value_to_row, value if is_row else {"value": value}, row, problems_by_row
+                )
+        for row, plain_value in plain_values_by_row.items():
             try:
                 rows[row] = _convert_or_mark_invalid(
-                    self._convert_plain_json, json_types.load(data), row, invalid
+                    self._convert_plain_json, json_types.load(plain_value), row, problems_by_row
                 )
             except (ValueError, RecursionError) as error:
-                invalid[row] = f"has no registered schema, and is not a JSON object ({error})"
-        return pa.array(rows, self._row_type).flatten(), invalid
+                problems_by_row[row] = (
+                    f"has no registered schema, and is not a JSON object ({error})"
+                )
+        return pa.array(rows, self._row_type).flatten(), problems_by_row
 
     def _warn_on_dropped_fields(
-        self, group: _PayloadsOfSchema, own: pa.DataType, convert: ValueConverter
+        self, group: _PayloadsOfSchema, schema_arrow_type: pa.DataType, convert: ValueConverter
     ) -> ValueConverter:
         """Wrap `convert` so that it logs one warning if a value has a field that would be dropped.
 
-        Such a field has no column, and is not declared in the value's registered schema either. `own` is
+        Such a field has no column, and is not declared in the value's registered schema either. `schema_arrow_type` is
         the Arrow type of that schema.
         """
         schema_type = group.schema.schema_type
         if self._warned_of_dropped_field or schema_type == SchemaType.AVRO:
             return convert
         # A declared field is never reported, because the caller may have chosen fewer columns.
-        known = common_type(self._row_type, _as_row_type(own))
-        kind = known if _as_row_type(own) == own else known.field("value").type
+        known_row_type = common_type(self._row_type, _as_row_type(schema_arrow_type))
+        known_value_type = (
+            known_row_type
+            if _as_row_type(schema_arrow_type) == schema_arrow_type
+            else known_row_type.field("value").type
+        )
 
         def watch(value: Any) -> object:
-            converted = convert(value)
-            what = ""
+            converted_value = convert(value)
+            dropped_field = ""
             if schema_type == SchemaType.PROTOBUF:
                 size_bytes = value.ByteSize()
                 value.DiscardUnknownFields()
                 if value.ByteSize() != size_bytes:
-                    what = "an unknown Protobuf field"
-            elif path := _find_dropped_property(value, kind):
-                what = f"the property {format_field_path(path)!r}"
-            if what and not self._warned_of_dropped_field:
+                    dropped_field = "an unknown Protobuf field"
+            elif path := _find_dropped_property(value, known_value_type):
+                dropped_field = f"the property {format_field_path(path)!r}"
+            if dropped_field and not self._warned_of_dropped_field:
                 self._warned_of_dropped_field = True
-                LOG.warning("field_left_out", extra={"schema_id": group.schema_id, "what": what})
-            return converted
+                LOG.warning(
+                    "field_left_out", extra={"schema_id": group.schema_id, "what": dropped_field}
+                )
+            return converted_value
 
         return watch
 
 
-def _find_dropped_property(value: Any, kind: pa.DataType) -> tuple[str | int, ...]:
+def _find_dropped_property(value: Any, arrow_type: pa.DataType) -> tuple[str | int, ...]:
     """Return the path of the first property in a JSON value that the Arrow type lacks, or `()`."""
     steps: Iterable[tuple[str | int, Any]]
-    if type(value) is dict and (pa.types.is_struct(kind) or pa.types.is_map(kind)):
+    if type(value) is dict and (pa.types.is_struct(arrow_type) or pa.types.is_map(arrow_type)):
         steps = value.items()
-    elif type(value) is list and pa.types.is_list(kind):
+    elif type(value) is list and pa.types.is_list(arrow_type):
         steps = enumerate(value)
     else:
         return ()
-    is_struct = pa.types.is_struct(kind)
-    if is_struct and not kind.num_fields:
+    is_struct = pa.types.is_struct(arrow_type)
+    if is_struct and not arrow_type.num_fields:
         return ()  # Such a value is stored as JSON text.
-    for step, each in steps:
+    for step, child_value in steps:
         # Arrow refuses to look up half of a surrogate pair, which JSON allows in a name.
-        if is_struct and kind.get_field_index(str(step).encode(errors="surrogatepass")) < 0:
+        if is_struct and arrow_type.get_field_index(str(step).encode(errors="surrogatepass")) < 0:
             return (step,)
-        if type(each) in (dict, list):
-            inner = kind.field(step).type if is_struct else _item_type(kind)
-            if path := _find_dropped_property(each, inner):
+        if type(child_value) in (dict, list):
+            child_type = arrow_type.field(step).type if is_struct else _item_type(arrow_type)
+            if path := _find_dropped_property(child_value, child_type):
                 return (step, *path)
     return ()
 
@@ -260,30 +278,34 @@ def _group_by_schema(
     Return the payloads of each schema in ascending order of id, the values without a schema by row, and
     the problem of each invalid row.
     """
-    if any(isinstance(each, Schema) for each in schemas.values()):
+    if any(isinstance(schema, Schema) for schema in schemas.values()):
         from streamlog.schemas.structure import structure_of
 
     groups: dict[tuple[int, object], _PayloadsOfSchema] = {}
-    plain: dict[int, bytes] = {}
-    invalid: ProblemsByRow = {}
+    plain_values_by_row: dict[int, bytes] = {}
+    problems_by_row: ProblemsByRow = {}
     for row, value in enumerate(values.to_pylist()):
         if value is None:
             continue
         schema_id, payload = split_header(value) or (0, b"")
         if (schema := schemas.get(schema_id)) is None:
-            plain[row] = value
+            plain_values_by_row[row] = value
         elif isinstance(schema, str):
-            invalid[row] = schema
+            problems_by_row[row] = schema
         else:
             try:
                 key = schema_id, structure_of(schema, payload)
             except InvalidPayload as error:
-                invalid[row] = _describe_schema_mismatch(schema_id, error)
+                problems_by_row[row] = _describe_schema_mismatch(schema_id, error)
                 continue
             if key not in groups:
                 groups[key] = _PayloadsOfSchema(schema_id, schema, key[1])
             groups[key].payloads[row] = payload
-    return sorted(groups.values(), key=lambda group: group.schema_id), plain, invalid
+    return (
+        sorted(groups.values(), key=lambda group: group.schema_id),
+        plain_values_by_row,
+        problems_by_row,
+    )
 
 
 def _arrow_type_and_converter(group: _PayloadsOfSchema) -> Conversion:
@@ -298,7 +320,7 @@ def _as_row_type(kind: pa.DataType) -> pa.StructType:
 
 
 def _decode_payloads(
-    group: _PayloadsOfSchema, convert: ValueConverter, invalid: ProblemsByRow
+    group: _PayloadsOfSchema, convert: ValueConverter, problems_by_row: ProblemsByRow
 ) -> Iterator[tuple[int, Any]]:
     from streamlog.schemas.structure import message_of
 
@@ -311,16 +333,16 @@ def _decode_payloads(
             else:
                 yield row, convert(schema.decode(payload, native=True))
         except ValueError as error:
-            invalid[row] = _describe_schema_mismatch(group.schema_id, error)
+            problems_by_row[row] = _describe_schema_mismatch(group.schema_id, error)
 
 
 def _convert_or_mark_invalid(
-    fit: ValueConverter, value: object, row: int, invalid: ProblemsByRow
+    convert: ValueConverter, value: object, row: int, problems_by_row: ProblemsByRow
 ) -> object:
     try:
-        return None if value is None else fit(value)
+        return None if value is None else convert(value)
     except InvalidPayload as error:
-        invalid[row] = f"does not fit the columns ({_error_text_mid_sentence(error)})"
+        problems_by_row[row] = f"does not fit the columns ({_error_text_mid_sentence(error)})"
         return None
 
 

@@ -87,15 +87,15 @@ def derive_type_and_converter(structure: Any) -> Conversion:
     The converter turns a Protobuf message into a row of that type. For Avro and JSON, it returns its
     argument unchanged. Raises TooManyFields.
     """
-    best = _derive_at_depth(structure, DEPTH_MAX)
-    if best is None:
+    deepest_conversion = _derive_at_depth(structure, DEPTH_MAX)
+    if deepest_conversion is None:
         for depth_max in range(1, DEPTH_MAX):  # Shallow attempts are cheap, so they come first.
-            if (deeper := _derive_at_depth(structure, depth_max)) is None:
+            if (deeper_conversion := _derive_at_depth(structure, depth_max)) is None:
                 break
-            best = deeper
-    if best is None:
+            deepest_conversion = deeper_conversion
+    if deepest_conversion is None:
         raise TooManyFields
-    return best
+    return deepest_conversion
 
 
 def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
@@ -103,18 +103,18 @@ def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
 
     Return None if the type has too many fields, or takes too many steps to derive.
     """
-    walk = _ArrowTypeDeriver(depth_max)
-    found: Conversion
+    deriver = _ArrowTypeDeriver(depth_max)
+    conversion: Conversion
     try:
         if isinstance(structure, AvroType):
-            found = walk.from_avro(structure, ()), lambda value: value
+            conversion = deriver.from_avro(structure, ()), lambda value: value
         elif isinstance(structure, JsonSchemaNode):
-            found = walk.json([structure], ()), lambda value: value
+            conversion = deriver.json([structure], ()), lambda value: value
         else:
-            found = message_type_and_converter(structure, walk.may_expand)
+            conversion = message_type_and_converter(structure, deriver.may_expand)
     except (LimitExceeded, RecursionError):
         return None
-    return found if field_count(found[0]) <= FIELDS_MAX else None
+    return conversion if field_count(conversion[0]) <= FIELDS_MAX else None
 
 
 class _ArrowTypeDeriver:
@@ -146,10 +146,13 @@ class _ArrowTypeDeriver:
         parents = (*parents, node)
         if node.kind == "record":
             return pa.struct(
-                {name: self.from_avro(f.type, parents) for name, f in node.fields.items()}
+                {
+                    name: self.from_avro(avro_field.type, parents)
+                    for name, avro_field in node.fields.items()
+                }
             )
-        item = self.from_avro(node.children[0], parents)
-        return pa.list_(item) if node.kind == "array" else pa.map_(pa.string(), item)
+        item_type = self.from_avro(node.children[0], parents)
+        return pa.list_(item_type) if node.kind == "array" else pa.map_(pa.string(), item_type)
 
     def json(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
@@ -161,29 +164,30 @@ class _ArrowTypeDeriver:
 
     def _from_json_branches(
         self,
-        known: list[JsonSchemaNode],
+        chosen_nodes: list[JsonSchemaNode],
         nodes: list[JsonSchemaNode],
         parents: tuple[frozenset[JsonSchemaNode], ...],
     ) -> pa.DataType:
         """Return an Arrow type for all branches (`anyOf`, `oneOf`, `if`) of these JSON Schema nodes.
 
-        A value must also match the `known` nodes, whose branches the callers have already chosen.
+        A value must also match the `chosen_nodes`, whose branches the callers have already chosen.
         """
-        added = list(dict.fromkeys(nodes))
-        seen = set(added)
-        for node in added:
-            self._step_budget.spend(1 + len(node.all_of) + len(known) // 8)
-            added += [part for part in node.all_of if part not in seen]
-            seen.update(node.all_of)
-        branches = [each for node in added for each in (*node.any_of, *node.one_of)]
-        if not branches and any(node.condition or node.dependent_schemas for node in added):
+        added_nodes = list(dict.fromkeys(nodes))
+        seen_nodes = set(added_nodes)
+        for node in added_nodes:
+            self._step_budget.spend(1 + len(node.all_of) + len(chosen_nodes) // 8)
+            added_nodes += [part for part in node.all_of if part not in seen_nodes]
+            seen_nodes.update(node.all_of)
+        branches = [branch for node in added_nodes for branch in (*node.any_of, *node.one_of)]
+        if not branches and any(node.condition or node.dependent_schemas for node in added_nodes):
             branches.append(ACCEPT_ALL)  # Perhaps none of the following applies.
-        for node in added:
+        for node in added_nodes:
             branches += [*(node.condition or ())[1:], *node.dependent_schemas.values()]
         if not branches:
-            return self._from_json_type_keyword([*known, *added], parents)
+            return self._from_json_type_keyword([*chosen_nodes, *added_nodes], parents)
         return _common_type_of_all(
-            self._from_json_branches([*known, *added], [b], parents) for b in branches
+            self._from_json_branches([*chosen_nodes, *added_nodes], [branch], parents)
+            for branch in branches
         )
 
     def _from_json_type_keyword(
@@ -208,8 +212,11 @@ class _ArrowTypeDeriver:
     ) -> pa.DataType:
         if not self.may_expand(len(parents) - 1, 1):
             return pa.string()
-        others = [node.other_items for node in nodes if node.other_items]
-        choices = [*([item] for node in nodes for item in node.prefix_items), others]
+        other_item_nodes = [node.other_items for node in nodes if node.other_items]
+        choices = [
+            *([item_node] for node in nodes for item_node in node.prefix_items),
+            other_item_nodes,
+        ]
         return pa.list_(_common_type_of_all(self.json(choice, parents) for choice in choices))
 
     def _from_json_object(
@@ -222,11 +229,21 @@ class _ArrowTypeDeriver:
                 properties.setdefault(name, []).append(child)
         if not self.may_expand(len(parents) - 1, len(properties)):
             return pa.string()
-        others = [node.other_properties for node in nodes if node.other_properties]
+        other_property_nodes = [node.other_properties for node in nodes if node.other_properties]
         is_map = not properties and not any(node.pattern_properties for node in nodes)
-        if is_map and others and all(node.kinds for node in others) and others != [ACCEPT_ALL]:
-            return pa.map_(pa.string(), self.json(others, parents))
-        return pa.struct({name: self.json(each, parents) for name, each in properties.items()})
+        if (
+            is_map
+            and other_property_nodes
+            and all(node.kinds for node in other_property_nodes)
+            and other_property_nodes != [ACCEPT_ALL]
+        ):
+            return pa.map_(pa.string(), self.json(other_property_nodes, parents))
+        return pa.struct(
+            {
+                name: self.json(property_nodes, parents)
+                for name, property_nodes in properties.items()
+            }
+        )
 
 
 def _common_type_of_all(kinds: Iterable[pa.DataType]) -> pa.DataType:

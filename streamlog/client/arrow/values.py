@@ -68,9 +68,17 @@ class ArrowLayout:
         if self._decoder is not None:
             fields = self._decoder.schema
             names = column_names(fields.names, _BUILT_IN_COLUMN_NAMES)
-            self.renamed_fields = {a: b for a, b in zip(fields.names, names, strict=True) if a != b}
-            ours = [*_COLUMNS_WITHOUT_VALUE, _TOMBSTONE, *([_INVALID] if keep_invalid else [])]
-            self.schema = pa.schema([*ours, *zip(names, fields.types, strict=True)])
+            self.renamed_fields = {
+                field_name: column_name
+                for field_name, column_name in zip(fields.names, names, strict=True)
+                if field_name != column_name
+            }
+            built_in_fields = [
+                *_COLUMNS_WITHOUT_VALUE,
+                _TOMBSTONE,
+                *([_INVALID] if keep_invalid else []),
+            ]
+            self.schema = pa.schema([*built_in_fields, *zip(names, fields.types, strict=True)])
 
     def convert_batch(
         self, batch: pa.RecordBatch, schemas: SchemasById | None = None
@@ -84,16 +92,16 @@ class ArrowLayout:
             return batch
         values = batch["value"]
         if isinstance(self._decoder, RegisteredValueDecoder):
-            fields, invalid = self._decoder.decode(values, schemas or {})
+            fields, problems_by_row = self._decoder.decode(values, schemas or {})
         else:
-            fields, invalid = self._decoder.decode(values)
-        ours = [*batch.select(_COLUMNS_WITHOUT_VALUE.names).columns, values.is_null()]
+            fields, problems_by_row = self._decoder.decode(values)
+        built_in_columns = [*batch.select(_COLUMNS_WITHOUT_VALUE.names).columns, values.is_null()]
         if self._keep_invalid:
-            rows = [row if row in invalid else None for row in range(len(values))]
-            ours.append(values.take(pa.array(rows, pa.int32())))
-        elif invalid:
-            raise InvalidValue(batch, invalid)
-        return pa.RecordBatch.from_arrays([*ours, *fields], schema=self.schema)
+            invalid_rows = [row if row in problems_by_row else None for row in range(len(values))]
+            built_in_columns.append(values.take(pa.array(invalid_rows, pa.int32())))
+        elif problems_by_row:
+            raise InvalidValue(batch, problems_by_row)
+        return pa.RecordBatch.from_arrays([*built_in_columns, *fields], schema=self.schema)
 
 
 def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
@@ -101,13 +109,13 @@ def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:
 
     Names are compared without case, as in SQL.
     """
-    taken = {*reserved, *map(str.lower, fields)}
+    used_names = {*reserved, *map(str.lower, fields)}
     names = []
     for name in fields:
         if name.lower() in reserved:
-            while name.lower() in taken:
+            while name.lower() in used_names:
                 name = f"value_{name}"
-            taken.add(name.lower())
+            used_names.add(name.lower())
         names.append(name)
     return names
 

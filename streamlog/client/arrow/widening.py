@@ -41,8 +41,8 @@ def common_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
 
 def parquet_compatible_type(kind: pa.DataType) -> pa.DataType:
     """Replace null and structs without fields by string, because Parquet has no such types."""
-    empty = (pa.null(), pa.struct([]))
-    return replace_leaf_types(kind, lambda leaf: pa.string() if leaf in empty else leaf)
+    empty_types = (pa.null(), pa.struct([]))
+    return replace_leaf_types(kind, lambda leaf: pa.string() if leaf in empty_types else leaf)
 
 
 def replace_leaf_types(
@@ -68,19 +68,33 @@ def decimal_type(precision: int, scale: int) -> pa.DataType:
     return pa.decimal128(precision, scale) if precision <= DECIMAL_DIGITS_MAX else pa.string()
 
 
-def _common_scalar_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
-    both = (one, other)
+def _common_scalar_type(first_type: pa.DataType, second_type: pa.DataType) -> pa.DataType:
+    both_types = (first_type, second_type)
     types = pa.types
-    if all(map(types.is_integer, both)):
-        if all(map(types.is_unsigned_integer, both)):
+    if all(map(types.is_integer, both_types)):
+        if all(map(types.is_unsigned_integer, both_types)):
             return pa.uint64()
-        return decimal_type(_INTEGER_DIGITS, 0) if pa.uint64() in both else pa.int64()
-    if all(types.is_integer(each) or types.is_floating(each) for each in both):
+        return decimal_type(_INTEGER_DIGITS, 0) if pa.uint64() in both_types else pa.int64()
+    if all(
+        types.is_integer(scalar_type) or types.is_floating(scalar_type)
+        for scalar_type in both_types
+    ):
         return pa.float64()
-    if all(types.is_integer(each) or types.is_decimal(each) for each in both):
-        scale = max(each.scale for each in both if types.is_decimal(each))
-        digits = (k.precision - k.scale if types.is_decimal(k) else _INTEGER_DIGITS for k in both)
-        return decimal_type(max(digits) + scale, scale)
-    if all(map(types.is_time, both)) or (all(map(types.is_timestamp, both)) and one.tz == other.tz):
-        return max(both, key=lambda each: _UNITS.index(each.unit))
-    return pa.binary() if pa.binary() in both else pa.string()
+    if all(
+        types.is_integer(scalar_type) or types.is_decimal(scalar_type) for scalar_type in both_types
+    ):
+        scale = max(
+            scalar_type.scale for scalar_type in both_types if types.is_decimal(scalar_type)
+        )
+        integer_digit_counts = (
+            scalar_type.precision - scalar_type.scale
+            if types.is_decimal(scalar_type)
+            else _INTEGER_DIGITS
+            for scalar_type in both_types
+        )
+        return decimal_type(max(integer_digit_counts) + scale, scale)
+    if all(map(types.is_time, both_types)) or (
+        all(map(types.is_timestamp, both_types)) and first_type.tz == second_type.tz
+    ):
+        return max(both_types, key=lambda scalar_type: _UNITS.index(scalar_type.unit))
+    return pa.binary() if pa.binary() in both_types else pa.string()

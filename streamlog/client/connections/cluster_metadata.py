@@ -268,47 +268,51 @@ class ClusterMetadata:
                 f" {TOPIC_NAME_CHARACTERS_MAX}",
             )
         now_ms = self.environment.clock.monotonic_ms
-        begun_ms = now_ms() if since_ms is None else since_ms
+        started_at_ms = now_ms() if since_ms is None else since_ms
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
-        deadline_ms = begun_ms + self.policy.unknown_topic_wait_ms
+        deadline_ms = started_at_ms + self.policy.unknown_topic_wait_ms
         backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.environment.random)
-        seen = self._response_count
+        seen_response_count = self._response_count
         try:
-            while (view := self._topics.get(name)) is None or len(view.partitions) < partitions:
+            while (cached_topic := self._topics.get(name)) is None or len(
+                cached_topic.partitions
+            ) < partitions:
                 self._awaited_topics[name] = None
                 try:
-                    await self._fetch_or_share_response(seen, begun_ms + total_ms - now_ms())
+                    await self._fetch_or_share_response(
+                        seen_response_count, started_at_ms + total_ms - now_ms()
+                    )
                 except ClientError:
                     if name in self._topics or name not in self._topic_errors:
                         raise
                     raise copy_error(
                         self._topic_errors[name]
                     ) from None  # An earlier response says more.
-                seen = self._response_count
-                view, error = self._topics.get(name), self._topic_errors.get(name)
-                if view is None and error is None:
+                seen_response_count = self._response_count
+                cached_topic, error = self._topics.get(name), self._topic_errors.get(name)
+                if cached_topic is None and error is None:
                     continue  # The shared request began before this topic was sought.
                 if now_ms() >= deadline_ms or (error and error.reason != Reason.UNKNOWN_TOPIC.name):
-                    if view is None:
+                    if cached_topic is None:
                         assert error is not None
                         raise copy_error(error)
                     break
-                if view is None or len(view.partitions) < partitions:
+                if cached_topic is None or len(cached_topic.partitions) < partitions:
                     await asyncio.sleep(backoff.next_delay_ms() / 1000)
         finally:
             self._awaited_topics.pop(name, None)
         self._tracked_topics[name] = None
-        return view
+        return cached_topic
 
     async def retry_if_topic_recreated(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
         """Run a lookup, and repeat it once if it failed because a topic was recreated with a new id."""
-        remembered = list(self._topic_names_by_id)
+        cached_topic_ids = list(self._topic_names_by_id)
         try:
             return await look_up()
         except TopicUnknown:
-            if remembered:
+            if cached_topic_ids:
                 await self.refresh()
-            if all(topic_id in self._topic_names_by_id for topic_id in remembered):
+            if all(topic_id in self._topic_names_by_id for topic_id in cached_topic_ids):
                 raise
         return await look_up()
 
@@ -320,14 +324,16 @@ class ClusterMetadata:
         Raises ValueError for a partition that does not exist, and whatever `topic` raises.
         """
         ids: dict[TopicPartition, PartitionId] = {}
-        for pair in pairs:
-            topic = await self.topic(pair.topic, partitions=pair.partition + 1)
-            if not 0 <= pair.partition < len(topic.partitions):
+        for topic_partition in pairs:
+            topic = await self.topic(
+                topic_partition.topic, partitions=topic_partition.partition + 1
+            )
+            if not 0 <= topic_partition.partition < len(topic.partitions):
                 raise ValueError(
-                    f"topic {pair.topic!r} has partitions 0 to {len(topic.partitions) - 1}, "
-                    f"not {pair.partition}"
+                    f"topic {topic_partition.topic!r} has partitions 0 to {len(topic.partitions) - 1}, "
+                    f"not {topic_partition.partition}"
                 )
-            ids[pair] = (topic.topic_id, pair.partition)
+            ids[topic_partition] = (topic.topic_id, topic_partition.partition)
         return ids
 
     async def refresh(self) -> None:
@@ -340,17 +346,19 @@ class ClusterMetadata:
         )
 
     async def _fetch_or_share_response(
-        self, seen: int, timeout_ms: float, *, everything: bool = False
+        self, seen_response_count: int, timeout_ms: float, *, everything: bool = False
     ) -> None:
         """Send a metadata request, unless another caller's request has been answered in the meantime.
 
         The request covers the topics that callers are waiting for, or with `everything` all topics in
-        use. `seen` is the number of responses of that kind that the caller already knows of. Raises
+        use. `seen_response_count` is the number of responses of that kind that the caller already knows of. Raises
         ClientError if no node answers in time.
         """
         try:
             async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._request_lock:
-                if (self._refresh_count if everything else self._response_count) == seen:
+                if (
+                    self._refresh_count if everything else self._response_count
+                ) == seen_response_count:
                     await self._fetch_topics(
                         {**self._awaited_topics, **self._tracked_topics}
                         if everything
@@ -369,18 +377,20 @@ class ClusterMetadata:
     async def _fetch_topics(self, topics: Mapping[str, None]) -> None:
         """Request and cache the metadata of these topics, without a timeout."""
         names = sorted(topics)
-        relevant = {**self._awaited_topics, **self._tracked_topics}
+        relevant_topics = {**self._awaited_topics, **self._tracked_topics}
         self._topic_errors = {
-            name: error for name, error in self._topic_errors.items() if name in relevant
+            name: error for name, error in self._topic_errors.items() if name in relevant_topics
         }
-        for first in range(0, max(1, len(names)), TOPICS_PER_REQUEST_MAX):
-            answer = await self.call_any_node(
-                GetMetadataRequest(topics=names[first : first + TOPICS_PER_REQUEST_MAX]),
+        for start_index in range(0, max(1, len(names)), TOPICS_PER_REQUEST_MAX):
+            response = await self.call_any_node(
+                GetMetadataRequest(
+                    topics=names[start_index : start_index + TOPICS_PER_REQUEST_MAX]
+                ),
                 GetMetadataResponse,
                 idempotent=True,
                 timeout_ms=math.inf,
             )
-            self._apply_response(answer)
+            self._apply_response(response)
 
     def _no_answer_error(self) -> ClientError:
         if self._last_attempt_error is not None:
@@ -478,25 +488,30 @@ class ClusterMetadata:
         addresses. `bootstrap_first` swaps the first two groups. Nodes that recently timed out come last.
         """
         self._round_robin_counter += 1
-        live = [
+        live_addresses = [
             self._addresses[node_id]
             for node_id in self._live_node_ids
             if node_id in self._addresses
         ]
-        order: dict[str, None] = {}
-        groups = (live, self._bootstrap)
-        first = reversed(groups) if self.policy.bootstrap_first else groups
-        for addresses in (*first, self._fallback_addresses):
-            start = self._round_robin_counter % len(addresses) if addresses else 0
-            for address in (*addresses[start:], *addresses[:start]):
-                order[address] = None
+        ordered_addresses: dict[str, None] = {}
+        address_lists = (live_addresses, self._bootstrap)
+        ordered_address_lists = (
+            reversed(address_lists) if self.policy.bootstrap_first else address_lists
+        )
+        for addresses in (*ordered_address_lists, self._fallback_addresses):
+            start_index = self._round_robin_counter % len(addresses) if addresses else 0
+            for address in (*addresses[start_index:], *addresses[:start_index]):
+                ordered_addresses[address] = None
         now_ms = self.environment.clock.monotonic_ms()
-        avoided = self._node_avoided_until_ms = {
+        avoided_until_ms = self._node_avoided_until_ms = {
             address: at_ms
             for address, at_ms in self._node_avoided_until_ms.items()
             if now_ms < at_ms
         }
-        return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
+        return [
+            self.connections.to(address)
+            for address in sorted(ordered_addresses, key=avoided_until_ms.__contains__)
+        ]
 
     def avoid_silent_node(self, address: str) -> None:
         """For a while, try an unresponsive node after all others, because calls to it time out."""
@@ -513,23 +528,29 @@ class ClusterMetadata:
         if (answer := await _ask_for_nodes(connection)) is not None:
             self._fallback_addresses = [node.address for node in answer.nodes if node.address]
 
-    async def _is_reported_down(self, silent: NodeConnection) -> bool:
-        """Ask another node whether it has also lost contact with the unresponsive node `silent`.
+    async def _is_reported_down(self, silent_connection: NodeConnection) -> bool:
+        """Ask another node whether it has also lost contact with the unresponsive node `silent_connection`.
 
         The first node that answers decides. Return False if none answers.
         """
         for connection in self.connections_to_try():
-            if connection is silent or (silent.node_id and connection.node_id == silent.node_id):
+            if connection is silent_connection or (
+                silent_connection.node_id and connection.node_id == silent_connection.node_id
+            ):
                 continue
-            if (answer := await _ask_for_nodes(connection)) is None:
+            if (response := await _ask_for_nodes(connection)) is None:
                 self.avoid_silent_node(connection.address)
                 continue
             is_down = any(
-                not node.live and (node.node_id == silent.node_id or node.address == silent.address)
-                for node in answer.nodes
+                not node.live
+                and (
+                    node.node_id == silent_connection.node_id
+                    or node.address == silent_connection.address
+                )
+                for node in response.nodes
             )
             if is_down:
-                self.avoid_silent_node(silent.address)
+                self.avoid_silent_node(silent_connection.address)
             return is_down
         return False
 
@@ -555,20 +576,20 @@ class ClusterMetadata:
             self._topic_names_by_id.pop(view.topic_id, None)
 
     def _cache_topic(self, topic: TopicMetadata) -> None:
-        known = self._topics.get(topic.name)
-        if known is not None and known.topic_id != topic.topic_id:
+        previous_topic = self._topics.get(topic.name)
+        if previous_topic is not None and previous_topic.topic_id != topic.topic_id:
             self._forget_topic(topic.name)  # The topic was recreated.
-            known = None
-        count = len(topic.partitions)
-        view = known or CachedTopic(topic.name, topic.topic_id, 0, 0, 0)
-        view.batch_bytes_max = topic.max_batch_bytes
-        view.retention_ms = topic.retention_ms
-        view.compacted = topic.compacted
-        view.routing_partitions = topic.routing.partition_count or count
-        view.routing_epoch = topic.routing.epoch
-        while len(view.partitions) < count:
-            view.partitions.append(CachedLeader())
-        self._topics[topic.name] = view
+            previous_topic = None
+        partition_count = len(topic.partitions)
+        cached_topic = previous_topic or CachedTopic(topic.name, topic.topic_id, 0, 0, 0)
+        cached_topic.batch_bytes_max = topic.max_batch_bytes
+        cached_topic.retention_ms = topic.retention_ms
+        cached_topic.compacted = topic.compacted
+        cached_topic.routing_partitions = topic.routing.partition_count or partition_count
+        cached_topic.routing_epoch = topic.routing.epoch
+        while len(cached_topic.partitions) < partition_count:
+            cached_topic.partitions.append(CachedLeader())
+        self._topics[topic.name] = cached_topic
         self._topic_names_by_id[topic.topic_id] = topic.name
         for partition in topic.partitions:
             self.note_leader(
@@ -588,16 +609,23 @@ async def _ask_for_nodes(connection: NodeConnection) -> GetMetadataResponse | No
         return None
 
 
-def _more_informative_error(new: ClientError, old: ClientError | None) -> ClientError:
+def _more_informative_error(
+    new_error: ClientError, previous_error: ClientError | None
+) -> ClientError:
     """Choose which of two failed attempts to report.
 
-    Return `new`, unless it is only a lost connection and `old` shows a problem with TLS or a token.
+    Return `new_error`, unless it is only a lost connection and `previous_error` shows a problem with TLS or a token.
     """
-    if old is None or type(new) is not ConnectionLost:
-        return new
-    if isinstance(old, TlsFailed) or old.reason == Reason.AUTHENTICATION_UNAVAILABLE.name:
-        return copy_error(old, indefinite=old.indefinite or new.indefinite)
-    return new
+    if previous_error is None or type(new_error) is not ConnectionLost:
+        return new_error
+    if (
+        isinstance(previous_error, TlsFailed)
+        or previous_error.reason == Reason.AUTHENTICATION_UNAVAILABLE.name
+    ):
+        return copy_error(
+            previous_error, indefinite=previous_error.indefinite or new_error.indefinite
+        )
+    return new_error
 
 
 def checked_call_policy(policy: CallPolicy | None) -> CallPolicy:
@@ -609,10 +637,10 @@ def checked_call_policy(policy: CallPolicy | None) -> CallPolicy:
 
 def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
     """Parse "host:port,host:port" or a sequence of addresses. Raises TypeError or ValueError."""
-    wanted = "host:port,host:port"
+    expected_format = "host:port,host:port"
     if isinstance(bootstrap, bytes) or not isinstance(bootstrap, Iterable):
         raise TypeError(
-            f"bootstrap is {bootstrap!r}, of type {type(bootstrap).__name__}; give {wanted}"
+            f"bootstrap is {bootstrap!r}, of type {type(bootstrap).__name__}; give {expected_format}"
         )
     parts = (
         bootstrap.split(",")
@@ -625,5 +653,5 @@ def parse_bootstrap(bootstrap: str | Sequence[str]) -> tuple[str, ...]:
         if not (host and colon and port.isdigit() and 1 <= int(port) <= 65_535):
             raise ValueError(f"{redact_urls(address)!r} is not host:port with a port of 1 to 65535")
     if not addresses:
-        raise ValueError(f"bootstrap names no node; give it as {wanted}")
+        raise ValueError(f"bootstrap names no node; give it as {expected_format}")
     return addresses

@@ -122,12 +122,12 @@ class NodeConnection:
         await self._channel.close()
 
     async def _call(
-        self, request: Message, response: type[ResponseT], timeout_ms: float
+        self, request: Message, response_class: type[ResponseT], timeout_ms: float
     ) -> ResponseT:
         method = grpc_method_path(request)
-        encoded = request.SerializeToString(deterministic=True)
+        request_bytes = request.SerializeToString(deterministic=True)
         try:
-            answer = await self._channel.unary(method, encoded, timeout_ms)
+            response_bytes = await self._channel.unary(method, request_bytes, timeout_ms)
         except TransportError as failure:
             error = error_from_transport(failure, self.address)
             if isinstance(error, ConnectionLost):
@@ -135,9 +135,9 @@ class NodeConnection:
             raise error from None
         self.watch.has_responded = True
         try:
-            return response.FromString(answer)
+            return response_class.FromString(response_bytes)
         except DecodeError:
-            message = f"{self.address} answered {method} with an invalid {response.__name__}"
+            message = f"{self.address} answered {method} with an invalid {response_class.__name__}"
             raise DataCorrupt(message, reason=Reason.MALFORMED_MESSAGE.name) from None
 
     def _handshake_request(self) -> HandshakeRequest:
@@ -270,13 +270,13 @@ async def receive_until_closed(
     watch = connection.watch
 
     async def read() -> None:
-        while (data := await stream.receive()) is not None:
+        while (message_bytes := await stream.receive()) is not None:
             watch.has_responded = True
-            on_message(response.FromString(data), len(data))
+            on_message(response.FromString(message_bytes), len(message_bytes))
 
     try:
         await watch.wait(read(), is_waiting)
-        why = "ended the stream"
+        end_reason = "ended the stream"
     except ConnectionLost as error:
         stream.cancel()
         return error
@@ -284,5 +284,5 @@ async def receive_until_closed(
         return error_from_transport(failure, address)
     except DecodeError:
         stream.cancel()
-        why = f"sent an invalid {response.__name__}"
-    return ConnectionLost(f"{address} {why}", code=UNAVAILABLE, retriable=True)
+        end_reason = f"sent an invalid {response.__name__}"
+    return ConnectionLost(f"{address} {end_reason}", code=UNAVAILABLE, retriable=True)

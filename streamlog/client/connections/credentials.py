@@ -182,16 +182,20 @@ class ScramTokenSource:
     async def _run_scram_exchange(self, stream: TransportStream, password: str) -> IssuedToken:
         environment = self._environment
         scram = ScramClient(self._mechanism, self._user, environment.random_bytes(NONCE_BYTES))
-        first = await _login_round_trip(
+        challenge_response = await _login_round_trip(
             stream, LoginRequest(mechanism=self._mechanism, message=scram.first_message)
         )
-        salt, iterations = scram.read_challenge(first.message)
-        salted = await environment.offload(partial(self._salt_password, password, salt, iterations))
-        final = await _login_round_trip(stream, LoginRequest(message=scram.final_message(salted)))
-        scram.verify(final.message)
+        salt, iterations = scram.read_challenge(challenge_response.message)
+        salted_password = await environment.offload(
+            partial(self._salt_password, password, salt, iterations)
+        )
+        final_response = await _login_round_trip(
+            stream, LoginRequest(message=scram.final_message(salted_password))
+        )
+        scram.verify(final_response.message)
         return checked_token(
-            "its token", final.session_token
-        ), final.lifetime_ms * RENEW_AT_FRACTION
+            "its token", final_response.session_token
+        ), final_response.lifetime_ms * RENEW_AT_FRACTION
 
 
 async def _login_round_trip(stream: TransportStream, request: LoginRequest) -> LoginResponse:

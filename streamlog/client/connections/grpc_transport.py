@@ -114,25 +114,25 @@ def _from_rpc_error(error: grpc.aio.AioRpcError) -> TransportError:
     return _transport_error(error.code(), error.details(), error.trailing_metadata())
 
 
-async def _result_or_error(answer: Awaitable[AnswerT]) -> AnswerT | TransportError:
+async def _result_or_error(operation: Awaitable[AnswerT]) -> AnswerT | TransportError:
     """Await a gRPC operation, and return its result or its error.
 
     The error is returned, for the caller to raise. A raised error would keep gRPC's frames alive,
     and with them the channel and gRPC's threads, long after the channel was closed.
     """
     try:
-        return await answer
+        return await operation
     except grpc.aio.AioRpcError as error:
         return _from_rpc_error(error)
     except grpc.aio.UsageError as error:
         return TransportError(_CANCELLED, str(error))
-    except asyncio.CancelledError as cancelled:
+    except asyncio.CancelledError as cancellation:
         # gRPC also raises this for a call that was cancelled locally. Unless our task is being
         # cancelled, it must not propagate, because it would end the caller's loop.
         task = asyncio.current_task()
         if task is None or task.cancelling():
-            del answer
-            raise cancelled.with_traceback(None) from None
+            del operation
+            raise cancellation.with_traceback(None) from None
         return TransportError(_CANCELLED, "the client cancelled the call")
 
 
@@ -212,12 +212,12 @@ async def _wait_until_call_begins(call: Any) -> None:
         await _result_or_error(call.wait_for_connection())
 
     # A done callback would form a reference cycle with the call, which keeps the socket open.
-    waits = asyncio.ensure_future(begin()), asyncio.ensure_future(call.code())
+    wait_tasks = asyncio.ensure_future(begin()), asyncio.ensure_future(call.code())
     try:
-        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(wait_tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for each in waits:
-            each.cancel()
+        for task in wait_tasks:
+            task.cancel()
 
 
 class _GrpcChannel:
@@ -348,20 +348,22 @@ class _GrpcChannel:
             await self._close_grpc_channel()
 
     def _unary_method(self, name: str) -> Any:
-        found = self._unary_methods.get(name)
-        if found is None:
-            found = self._unary_methods[name] = self._ensure_open().unary_unary(name)
-        return found
+        method = self._unary_methods.get(name)
+        if method is None:
+            method = self._unary_methods[name] = self._ensure_open().unary_unary(name)
+        return method
 
     def stream(self, method: str, *, authorization: str = "") -> TransportStream:
         metadata = self._metadata(method, authorization)
-        explained = self._on_login_failed if method == LOGIN_METHOD else self._with_tls_diagnosis
+        explain_error = (
+            self._on_login_failed if method == LOGIN_METHOD else self._with_tls_diagnosis
+        )
         if self._closed:
             raise TransportError(_CANCELLED, _CLOSED)
         if self._resumed_after_fork is not None:
-            return _GrpcStream(None, explained)
+            return _GrpcStream(None, explain_error)
         stream = _GrpcStream(
-            self._ensure_open().stream_stream(method)(metadata=metadata), explained
+            self._ensure_open().stream_stream(method)(metadata=metadata), explain_error
         )
         self._streams.add(stream)
         return stream

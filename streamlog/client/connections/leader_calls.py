@@ -61,31 +61,33 @@ class LeaderRouter:
             self._metadata.policy.total_timeout_ms if within_ms is None else within_ms
         )
         retries = RetryBudget(self._metadata.environment, total_timeout_ms)
-        found: dict[PartitionId, AnswerT] = {}
+        answers_by_partition: dict[PartitionId, AnswerT] = {}
         while True:
-            by_leader: dict[str, list[QuestionT]] = {}
+            questions_by_leader: dict[str, list[QuestionT]] = {}
             error: ClientError | None = None
             for partition, question in questions.items():
-                if partition in found:
+                if partition in answers_by_partition:
                     continue
                 address = self._metadata.leader_address(*partition)
                 if address is None:
                     error = no_leader_error(f"no leader of partition {partition[1]} is known")
                     continue
-                by_leader.setdefault(address, []).append(question)
+                questions_by_leader.setdefault(address, []).append(question)
             failures = await asyncio.gather(
                 *(
-                    self._call_leader(address, asked, ask, found, total_timeout_ms)
-                    for address, asked in by_leader.items()
+                    self._call_leader(
+                        address, leader_questions, ask, answers_by_partition, total_timeout_ms
+                    )
+                    for address, leader_questions in questions_by_leader.items()
                 )
             )
             error = next((failure for failure in failures if failure is not None), error)
             if error is None:
-                return found
+                return answers_by_partition
             if not await retries.pause(error.retry_after_ms):
                 if within_ms is None:
                     raise error
-                return found
+                return answers_by_partition
             await self._metadata.refresh()
             for topic_id, _ in questions:
                 if denial := self._metadata.access_error(self._metadata.topic_name_of(topic_id)):
@@ -96,10 +98,10 @@ class LeaderRouter:
         address: str,
         questions: Sequence[QuestionT],
         ask: CallLeader[QuestionT, AnswerT],
-        found: dict[PartitionId, AnswerT],
+        answers_by_partition: dict[PartitionId, AnswerT],
         total_timeout_ms: float,
     ) -> ClientError | None:
-        """Send one leader the queries for its partitions, and add the answers to `found`.
+        """Send one leader the queries for its partitions, and add the answers to `answers_by_partition`.
 
         A retriable error is returned, and any other error is raised.
         """
@@ -111,14 +113,18 @@ class LeaderRouter:
             if not error.retriable:
                 raise
             return error
-        retry: ClientError | None = None
+        retriable_error: ClientError | None = None
         for answer in answers:
             if answer.HasField("error"):
-                answered = error_from_proto(answer.error)
-                if not answered.retriable:
-                    raise with_topic_name(answered, self._metadata.topic_name_of(answer.topic_id))
-                self._metadata.apply_not_leader_hint(answer.topic_id, answer.partition, answered)
-                retry = answered
+                partition_error = error_from_proto(answer.error)
+                if not partition_error.retriable:
+                    raise with_topic_name(
+                        partition_error, self._metadata.topic_name_of(answer.topic_id)
+                    )
+                self._metadata.apply_not_leader_hint(
+                    answer.topic_id, answer.partition, partition_error
+                )
+                retriable_error = partition_error
             else:
-                found[answer.topic_id, answer.partition] = answer
-        return retry
+                answers_by_partition[answer.topic_id, answer.partition] = answer
+        return retriable_error

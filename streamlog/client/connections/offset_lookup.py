@@ -91,8 +91,8 @@ class OffsetLookup:
             )
             for topic_id, partition in partitions
         }
-        found = await self._calls.each(queries, _list_offsets_at_leader)
-        return [found[partition] for partition in partitions]
+        answers_by_partition = await self._calls.each(queries, _list_offsets_at_leader)
+        return [answers_by_partition[partition] for partition in partitions]
 
     async def records_at(
         self, offsets: Mapping[PartitionId, int], timeout_ms: float
@@ -107,8 +107,11 @@ class OffsetLookup:
             )
             for (topic_id, partition), offset in offsets.items()
         }
-        found = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
-        return {partition: _to_record_at_offset(answer) for partition, answer in found.items()}
+        answers_by_partition = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
+        return {
+            partition: _to_record_at_offset(answer)
+            for partition, answer in answers_by_partition.items()
+        }
 
 
 async def _list_offsets_at_leader(

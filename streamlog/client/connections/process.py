@@ -118,9 +118,9 @@ class ForkGuard:
         """Let the suspended channels reconnect."""
         with self._lock:
             self._is_forking = False
-            suspended = self._suspended
+            suspended_channels = self._suspended
             self._suspended = []
-        for channel in suspended:
+        for channel in suspended_channels:
             with suppress(RuntimeError):  # its loop was closed meanwhile
                 channel.loop.call_soon_threadsafe(channel.resume)
 
@@ -154,8 +154,8 @@ def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> N
     See grpc/grpc issue 25364.
     """
     error = context.get("exception")
-    late = isinstance(error, RuntimeError) and str(error) == "Event loop is closed"
-    if not (late or isinstance(error, BlockingIOError)):
+    is_loop_closed = isinstance(error, RuntimeError) and str(error) == "Event loop is closed"
+    if not (is_loop_closed or isinstance(error, BlockingIOError)):
         loop.default_exception_handler(context)
 
 

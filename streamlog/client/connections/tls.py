@@ -47,8 +47,8 @@ class PemContents:
     @property
     def leaf(self) -> bytes | None:
         """The client's own certificate in DER, if it has one."""
-        found = _CERTIFICATE.search(self.cert or b"")
-        return base64.b64decode(found[1]) if found else None
+        match = _CERTIFICATE.search(self.cert or b"")
+        return base64.b64decode(match[1]) if match else None
 
     @property
     def key_problem(self) -> str:
@@ -67,7 +67,7 @@ class TlsFiles:
     ) -> None:
         """Read the files. Without `ca_file`, use the system's CAs, or else those of gRPC."""
         files = (ca_file or ssl.get_default_verify_paths().cafile, cert_file, key_file)
-        self._ca, self._cert, self._key = (absolute_path(each) if each else None for each in files)
+        self._ca, self._cert, self._key = (absolute_path(file) if file else None for file in files)
         self.pem = self._read()
         self.context = self._build_context(self.pem)
         self._last_read_s = time.monotonic()
@@ -172,8 +172,8 @@ async def _probe_server(address: str, context: ssl.SSLContext) -> tuple[bytes, b
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
     try:
-        secured = writer.get_extra_info("ssl_object")
-        certificate = secured.getpeercert(binary_form=True) if secured else b""
+        ssl_object = writer.get_extra_info("ssl_object")
+        certificate = ssl_object.getpeercert(binary_form=True) if ssl_object else b""
         with suppress(OSError):
             return certificate, bool(await reader.read(1))
         return certificate, False

@@ -61,15 +61,16 @@ def decode_columns(
     """Verify the checksum, and decode all records. A control batch has none. Raises DataCorrupt."""
     if batch.format_and_flags & CONTROL:
         return _to_columns([])
-    serialized = decompress_records(batch, topic, decompressor)
+    serialized_records = decompress_records(batch, topic, decompressor)
     if compiled.codec is not None:
-        fields = compiled.codec.decode_columns(serialized, base_offset_and_timestamp(batch))
+        fields = compiled.codec.decode_columns(serialized_records, base_offset_and_timestamp(batch))
         if fields is not None:
             return Columns._make(
-                BinaryColumn._make(each) if isinstance(each, tuple) else each for each in fields
+                BinaryColumn._make(column) if isinstance(column, tuple) else column
+                for column in fields
             )
     try:
-        return _to_columns(parse_records(batch, topic, serialized))
+        return _to_columns(parse_records(batch, topic, serialized_records))
     except OverflowError:
         error = MalformedPayload("a record's offset or timestamp does not fit in 64 bits")
         raise corrupt_batch_error(batch, topic, error) from None
@@ -89,13 +90,15 @@ def _to_columns(records: Sequence[ConsumerRecord]) -> Columns:
     )
 
 
-def _binary_column(items: Sequence[bytes | None]) -> BinaryColumn:
+def _binary_column(values: Sequence[bytes | None]) -> BinaryColumn:
     validity = None
-    if None in items:
-        bits = "".join(["0" if item is None else "1" for item in reversed(items)])
-        validity = int(bits, 2).to_bytes((len(items) + 7) // 8, "little")
-    parts = [item or b"" for item in items]
-    return BinaryColumn(len(items), validity, _cumulative_offsets(map(len, parts)), b"".join(parts))
+    if None in values:
+        validity_bits = "".join(["0" if value is None else "1" for value in reversed(values)])
+        validity = int(validity_bits, 2).to_bytes((len(values) + 7) // 8, "little")
+    parts = [value or b"" for value in values]
+    return BinaryColumn(
+        len(values), validity, _cumulative_offsets(map(len, parts)), b"".join(parts)
+    )
 
 
 def _cumulative_offsets(lengths: Iterable[int]) -> bytes:

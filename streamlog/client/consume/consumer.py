@@ -369,27 +369,27 @@ class Consumer(ConsumerGroupMethods):
                 print(partition, len(records))
             ```
         """
-        taken: dict[TopicPartition, list[ConsumerRecord]] = {}
-        left = checked_int("max_records", max_records, 1, OFFSET_MAX)
-        batch = await self._next_batch(timeout_ms, left)
+        records_by_partition: dict[TopicPartition, list[ConsumerRecord]] = {}
+        remaining_count = checked_int("max_records", max_records, 1, OFFSET_MAX)
+        batch = await self._next_batch(timeout_ms, remaining_count)
         while batch is not None:
-            pair = TopicPartition(batch.topic, batch.partition)
-            known = taken.get(pair)
-            if known is None:
-                taken[pair] = batch.records
+            topic_partition = TopicPartition(batch.topic, batch.partition)
+            earlier_records = records_by_partition.get(topic_partition)
+            if earlier_records is None:
+                records_by_partition[topic_partition] = batch.records
             else:
-                known += batch.records
-            left -= len(batch.records)
-            if left <= 0:
+                earlier_records += batch.records
+            remaining_count -= len(batch.records)
+            if remaining_count <= 0:
                 break
             try:
-                batch = self._source.take_batch(left)
+                batch = self._source.take_batch(remaining_count)
             except RecordUndecodable:
                 break  # The next call raises it.
             except ClientError as error:
                 self._fetcher.report_error(error)
                 break
-        return taken
+        return records_by_partition
 
     async def next_records(
         self, *, timeout_ms: Milliseconds | None = None
@@ -473,18 +473,18 @@ class Consumer(ConsumerGroupMethods):
         while True:
             await self._prepare_to_read()
             gate = self._source.gate
-            current = self._fetcher.peek_batch() if gate is None or gate.is_open() else None
-            if current is None:
+            state_and_batch = self._fetcher.peek_batch() if gate is None or gate.is_open() else None
+            if state_and_batch is None:
                 self._check_assigned()
                 await self._fetcher.wait_for_arrival()
                 continue
-            state, batch = current
+            state, batch = state_and_batch
             assert state.position is not None
-            stored = StoredBatch(state.topic, state.partition, state.position, batch)
+            stored_batch = StoredBatch(state.topic, state.partition, state.position, batch)
             self._fetcher.advance_past_batch()
             if gate is not None:
                 gate.on_records_returned(TopicPartition(state.topic, state.partition))
-            yield stored
+            yield stored_batch
 
     async def _next_batch(
         self, timeout_ms: Milliseconds | None, limit: int | None
@@ -500,28 +500,28 @@ class Consumer(ConsumerGroupMethods):
         if timeout_ms is not None and not isinstance(timeout_ms, _NUMBER_TYPES):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
         await self._prepare_to_read()
-        taken = take()
-        if taken is not None or timeout_ms == 0:
-            return taken
+        records = take()
+        if records is not None or timeout_ms == 0:
+            return records
         if timeout_ms is None:
             self._check_assigned()
         try:
             if self._group is not None:
                 self._group.progress.add_waiting_readers(1)
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
-                while taken is None:
+                while records is None:
                     if self._poll_ends_at_offset_gaps and self._fetcher.has_skipped_offsets:
                         self._fetcher.has_skipped_offsets = False
                         break
                     await self._fetcher.wait_for_arrival()
                     await self._prepare_to_read()
-                    taken = take()
+                    records = take()
         except TimeoutError:
             pass  # No record arrived.
         finally:
             if self._group is not None:
                 self._group.progress.add_waiting_readers(-1)
-        return taken
+        return records
 
     def _check_assigned(self) -> None:
         """Raise WrongUse if a read would wait forever, because nothing is assigned or subscribed."""

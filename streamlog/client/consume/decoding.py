@@ -104,14 +104,18 @@ def decode_records(
     """
     if batch.format_and_flags & CONTROL:
         return []
-    serialized = decompress_records(batch, topic, decompressor)
+    serialized_records = decompress_records(batch, topic, decompressor)
     records = None
     if compiled.codec is not None:
         records = compiled.codec.decode_records(
-            serialized, base_offset_and_timestamp(batch), ConsumerRecord, topic, batch.partition
+            serialized_records,
+            base_offset_and_timestamp(batch),
+            ConsumerRecord,
+            topic,
+            batch.partition,
         )
     if records is None:
-        records = parse_records(batch, topic, serialized)
+        records = parse_records(batch, topic, serialized_records)
     if batch.base_offset < from_offset:
         records = [record for record in records if record.offset >= from_offset]
     return records
@@ -120,71 +124,71 @@ def decode_records(
 def parse_records(batch: RecordBatch, topic: str, serialized: bytes) -> list[ConsumerRecord]:
     """Decode a RecordSet with the protobuf library. Raises DataCorrupt."""
     try:
-        decoded = RecordSet.FromString(serialized).records
+        proto_records = RecordSet.FromString(serialized).records
     except DecodeError as error:
         message = (
             f"{_describe_batch_location(batch, topic)}: the payload is not a RecordSet: {error}"
         )
         raise DataCorrupt(message, reason=Reason.CORRUPT_BATCH.name, code=DATA_LOSS) from None
     partition = batch.partition
-    base = batch.base_offset
-    new = tuple.__new__
-    kind = ConsumerRecord
+    base_offset = batch.base_offset
+    new_tuple = tuple.__new__
+    record_class = ConsumerRecord
     if batch.format_and_flags & APPEND_TIME:
-        stamp_ms = batch.max_timestamp_ms
+        append_time_ms = batch.max_timestamp_ms
         records = [
-            new(
-                kind,
+            new_tuple(
+                record_class,
                 (
                     topic,
                     partition,
-                    base + record.offset_delta,
-                    stamp_ms,
+                    base_offset + record.offset_delta,
+                    append_time_ms,
                     record.key or (b"" if record.HasField("key") else None),
                     record.value or (b"" if record.HasField("value") else None),
                     _headers_from_proto(record) if record.headers else _NO_HEADERS,
                 ),
             )
-            for record in decoded
+            for record in proto_records
         ]
-    elif _has_no_headers(serialized, decoded):
-        first_ms = batch.first_timestamp_ms
+    elif _has_no_headers(serialized, proto_records):
+        first_timestamp_ms = batch.first_timestamp_ms
         records = [
-            new(
-                kind,
+            new_tuple(
+                record_class,
                 (
                     topic,
                     partition,
-                    base + record.offset_delta,
-                    first_ms + record.timestamp_delta_ms,
+                    base_offset + record.offset_delta,
+                    first_timestamp_ms + record.timestamp_delta_ms,
                     record.key or (b"" if record.HasField("key") else None),
                     record.value or (b"" if record.HasField("value") else None),
                     _NO_HEADERS,
                 ),
             )
-            for record in decoded
+            for record in proto_records
         ]
     else:
-        first_ms = batch.first_timestamp_ms
+        first_timestamp_ms = batch.first_timestamp_ms
         records = [
-            new(
-                kind,
+            new_tuple(
+                record_class,
                 (
                     topic,
                     partition,
-                    base + record.offset_delta,
-                    first_ms + record.timestamp_delta_ms,
+                    base_offset + record.offset_delta,
+                    first_timestamp_ms + record.timestamp_delta_ms,
                     record.key or (b"" if record.HasField("key") else None),
                     record.value or (b"" if record.HasField("value") else None),
                     _headers_from_proto(record) if record.headers else _NO_HEADERS,
                 ),
             )
-            for record in decoded
+            for record in proto_records
         ]
     return records
 
 
-def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
+def _has_no_headers(serialized_records: bytes, records: Sequence[Record]) -> bool:
     """Return True if a quick scan of the serialized RecordSet proves that no record has a header.
 
     Checking each record instead would take a fifth of the decoding time. A header begins with the byte
@@ -194,7 +198,7 @@ def _has_no_headers(serialized: bytes, records: Sequence[Record]) -> bool:
     if len(records) > 26 * 128:
         return False
     is_a_delta = len(records) > 26 and records[26].offset_delta == 26
-    return serialized.count(b"\x1a") == (1 if is_a_delta else 0)
+    return serialized_records.count(b"\x1a") == (1 if is_a_delta else 0)
 
 
 def _headers_from_proto(record: Record) -> Headers:

@@ -132,9 +132,9 @@ class FetchCall:
         """
         if self._credit_to_grant_bytes * CREDIT_RETURN_DIVISOR < self._credit_window_bytes:
             return 0
-        owed = self._credit_to_grant_bytes
+        credit_bytes = self._credit_to_grant_bytes
         self._credit_to_grant_bytes = 0
-        return owed
+        return credit_bytes
 
 
 class FetchStream:
@@ -216,17 +216,17 @@ class FetchStream:
         return call
 
     def _build_request(self, call: FetchCall) -> FetchRequest | None:
-        added = self._unsent_additions
+        added_partitions = self._unsent_additions
         self._unsent_additions = {}
-        removed = self._unsent_removals
+        removed_partitions = self._unsent_removals
         self._unsent_removals = {}
         credit_bytes = call.take_credit_to_grant()
-        if not (added or removed or credit_bytes):
+        if not (added_partitions or removed_partitions or credit_bytes):
             return None
         request = FetchRequest(credit_bytes=credit_bytes)
-        for topic_id, partition in removed:
+        for topic_id, partition in removed_partitions:
             request.removals.append(FetchRemoval(topic_id=topic_id, partition=partition))
-        for key in added:
+        for key in added_partitions:
             state = self._states[key]
             request.partitions.append(
                 FetchPartition(
@@ -237,18 +237,18 @@ class FetchStream:
                     max_bytes=self._policy.response_bytes,
                 )
             )
-        if added:
+        if added_partitions:
             request.rack = self._policy.rack
             request.min_bytes = self._policy.min_bytes
             request.max_wait_ms = self._policy.max_wait_ms
         return request
 
     async def _receive_loop(self, call: FetchCall) -> None:
-        take = partial(self._on_response, call)
-        why = await receive_until_closed(
-            call.call, self._connection, FetchResponse, take, lambda: bool(self._states)
+        on_response = partial(self._on_response, call)
+        end_error = await receive_until_closed(
+            call.call, self._connection, FetchResponse, on_response, lambda: bool(self._states)
         )
-        self._on_call_lost(call, why)
+        self._on_call_lost(call, end_error)
 
     def _on_response(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
         key = (response.topic_id, response.partition)

@@ -188,18 +188,18 @@ class Fetcher:
         every call.
         """
         while self._responses:
-            fetched = self._responses[0]
-            state = fetched.state
-            response = fetched.response
-            if fetched.generation != state.generation:
+            buffered_response = self._responses[0]
+            state = buffered_response.state
+            response = buffered_response.response
+            if buffered_response.generation != state.generation:
                 self._drop_first_response()
-            elif fetched.next_batch == len(response.batches):
+            elif buffered_response.next_batch == len(response.batches):
                 if response.next_offset > (state.position or 0):
                     state.position = response.next_offset
                     self.has_skipped_offsets = True
                 self._drop_first_response()
             else:
-                return state, response.batches[fetched.next_batch]
+                return state, response.batches[buffered_response.next_batch]
         if self._errors:
             raise self._errors.popleft()
         if self._deleted_partitions:
@@ -210,10 +210,10 @@ class Fetcher:
 
     def advance_past_batch(self) -> None:
         """Move the partition's position past the batch that `peek_batch` returned."""
-        fetched = self._responses[0]
-        batch = fetched.response.batches[fetched.next_batch]
-        fetched.next_batch += 1
-        state = fetched.state
+        buffered_response = self._responses[0]
+        batch = buffered_response.response.batches[buffered_response.next_batch]
+        buffered_response.next_batch += 1
+        state = buffered_response.state
         state.position = max(state.position or 0, batch.base_offset + batch.last_offset_delta + 1)
 
     def fail_partition(self, state: PartitionFetchState, error: ClientError) -> None:
@@ -228,11 +228,11 @@ class Fetcher:
     def _topic_deleted_error(self, state: PartitionFetchState, error: TopicUnknown) -> TopicUnknown:
         """Build the error for a deleted topic with its name, because the node's error has only its id."""
         self._metadata.request_refresh()
-        known = self._metadata.known_topic(state.topic)
-        is_new = known is not None and known.topic_id != state.topic_id
-        again = "; a new one has the same name" if is_new else ""
+        cached_topic = self._metadata.known_topic(state.topic)
+        is_recreated = cached_topic is not None and cached_topic.topic_id != state.topic_id
+        recreated_note = "; a new one has the same name" if is_recreated else ""
         return TopicUnknown(
-            f"topic {state.topic} was deleted{again}: call assign again to continue"
+            f"topic {state.topic} was deleted{recreated_note}: call assign again to continue"
             f" reading ({error.message})",
             reason=error.reason,
             code=error.code,
@@ -273,8 +273,8 @@ class Fetcher:
         self._arrived.set()
 
     def _drop_first_response(self) -> None:
-        fetched = self._responses.popleft()
-        fetched.call.return_credit(fetched.size_bytes)
+        buffered_response = self._responses.popleft()
+        buffered_response.call.return_credit(buffered_response.size_bytes)
 
     # Routing.
 
@@ -387,8 +387,8 @@ class Fetcher:
         state.refusal = FetchRefusal(since_ms, error)
         if now_ms >= since_ms + WARN_AFTER_MS and not state.has_warned:
             state.has_warned = True
-            where = {"topic": state.topic, "partition": state.partition}
-            LOG.warning("fetch_keeps_failing", extra={**where, "error": str(error)})
+            log_fields = {"topic": state.topic, "partition": state.partition}
+            LOG.warning("fetch_keeps_failing", extra={**log_fields, "error": str(error)})
 
     def _on_damaged_data(self, state: PartitionFetchState, error: DataCorrupt) -> None:
         """Retry a fetch after the leader has reported corrupt data at the partition's position.
@@ -401,9 +401,9 @@ class Fetcher:
             state.damaged_since_ms = now_ms
         elif now_ms - state.damaged_since_ms >= self._metadata.policy.total_timeout_ms:
             state.damaged_since_ms = now_ms
-            where = f"{state.topic}/{state.partition} cannot be read from offset {state.fetch_offset} on"
+            problem = f"{state.topic}/{state.partition} cannot be read from offset {state.fetch_offset} on"
             self.report_error(
-                DataCorrupt(f"{where}: {error.message}", reason=error.reason, code=error.code)
+                DataCorrupt(f"{problem}: {error.message}", reason=error.reason, code=error.code)
             )
         self._schedule_fetch_retry(state, error.retry_after_ms)
 

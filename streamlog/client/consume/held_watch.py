@@ -33,8 +33,15 @@ class BlockedReadLogger:
 
         Call this after every poll. The leaders are asked only when no position has moved for a while.
         """
-        states = ((pair, self._start_resolver.fetcher.state_of(pair)) for pair in pairs)
-        positions = {pair: state.fetch_offset for pair, state in states if state is not None}
+        states = (
+            (topic_partition, self._start_resolver.fetcher.state_of(topic_partition))
+            for topic_partition in pairs
+        )
+        positions = {
+            topic_partition: state.fetch_offset
+            for topic_partition, state in states
+            if state is not None
+        }
         now_ms = self._clock.monotonic_ms()
         if positions != self._positions:
             self._positions = positions
@@ -45,7 +52,13 @@ class BlockedReadLogger:
                 await self._log_blocked_partitions()
 
     async def _log_blocked_partitions(self) -> None:
-        found = await self._start_resolver.records_at(self._positions, LOOKUP_TIMEOUT_MS)
-        if held := [pair for pair, at in found.items() if at.held_by_transaction]:
-            names = [f"{topic}/{number}" for topic, number in sorted(held)]
+        records_by_partition = await self._start_resolver.records_at(
+            self._positions, LOOKUP_TIMEOUT_MS
+        )
+        if blocked_partitions := [
+            topic_partition
+            for topic_partition, record in records_by_partition.items()
+            if record.held_by_transaction
+        ]:
+            names = [f"{topic}/{partition}" for topic, partition in sorted(blocked_partitions)]
             LOG.warning("reading_awaits_transaction", extra={"partitions": names})

@@ -38,10 +38,10 @@ class BoundedReading:
 
     async def check_finished(self) -> bool:
         """Pause the partitions that have reached their end, and return whether all have."""
-        for pair, end in list(self._unreached_end_offsets.items()):
-            if await self._consumer.position(pair) >= end:
-                self._consumer.pause(pair)
-                del self._unreached_end_offsets[pair]
+        for topic_partition, end_offset in list(self._unreached_end_offsets.items()):
+            if await self._consumer.position(topic_partition) >= end_offset:
+                self._consumer.pause(topic_partition)
+                del self._unreached_end_offsets[topic_partition]
         await self._transaction_watch.warn_if_blocked(self._unreached_end_offsets)
         return not self._unreached_end_offsets
 
@@ -60,43 +60,72 @@ async def find_last_records_start(
 
     This changes the consumer's assignment and positions. Raises ClientError.
     """
-    places = {pair: end for pair, (_, end) in bounds.items()}
-    missing = dict.fromkeys(bounds, count)
-    step = 0
+    start_offsets = {
+        topic_partition: end_offset for topic_partition, (_, end_offset) in bounds.items()
+    }
+    missing_counts = dict.fromkeys(bounds, count)
+    step_offsets = 0
     while ranges := {
-        pair: (max(bounds[pair][0], places[pair] - max(number, step)), places[pair])
-        for pair, number in missing.items()
-        if number and places[pair] > bounds[pair][0]
+        topic_partition: (
+            max(
+                bounds[topic_partition][0],
+                start_offsets[topic_partition] - max(missing_count, step_offsets),
+            ),
+            start_offsets[topic_partition],
+        )
+        for topic_partition, missing_count in missing_counts.items()
+        if missing_count and start_offsets[topic_partition] > bounds[topic_partition][0]
     }:
-        for pair, (found, offsets) in (await _count_records(consumer, ranges, missing)).items():
-            places[pair] = offsets[0] if found > missing[pair] else ranges[pair][0]
-            missing[pair] = max(0, missing[pair] - found)
-        step = step * 2 or STEP_OFFSETS
-    return places
+        for topic_partition, (record_count, offsets) in (
+            await _count_records(consumer, ranges, missing_counts)
+        ).items():
+            start_offsets[topic_partition] = (
+                offsets[0]
+                if record_count > missing_counts[topic_partition]
+                else ranges[topic_partition][0]
+            )
+            missing_counts[topic_partition] = max(0, missing_counts[topic_partition] - record_count)
+        step_offsets = step_offsets * 2 or STEP_OFFSETS
+    return start_offsets
 
 
 async def _count_records(
-    consumer: Consumer, ranges: Bounds, wanted: Mapping[TopicPartition, int]
+    consumer: Consumer, ranges: Bounds, wanted_counts: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, tuple[int, deque[int]]]:
     """Read an offset range of each partition, and return how many records the range has.
 
-    Each count comes with the offsets of the range's last `wanted[partition]` records. Those offsets are
+    Each count comes with the offsets of the range's last `wanted_counts[partition]` records. Those offsets are
     left out if the range is too short to hold more records than that.
     """
-    found = {
-        pair: (0, deque[int](maxlen=wanted[pair] if high - low > wanted[pair] else 0))
-        for pair, (low, high) in ranges.items()
+    counts_and_offsets = {
+        topic_partition: (
+            0,
+            deque[int](
+                maxlen=wanted_counts[topic_partition]
+                if end_offset - start_offset > wanted_counts[topic_partition]
+                else 0
+            ),
+        )
+        for topic_partition, (start_offset, end_offset) in ranges.items()
     }
     consumer.assign(ranges)
-    for pair, (low, _) in ranges.items():
-        await consumer.seek(pair, low)
-    reading = BoundedReading(consumer, {pair: high for pair, (_, high) in ranges.items()})
-    while not await reading.check_finished():
-        polled = await consumer.getmany(max_records=RECORDS_PER_POLL, timeout_ms=POLL_MS)
-        for pair, records in polled.items():
-            number, last = found[pair]
-            offsets = [record.offset for record in reading.records_before_end(pair, records)]
-            last.extend(offsets)
-            found[pair] = (number + len(offsets), last)
+    for topic_partition, (start_offset, _) in ranges.items():
+        await consumer.seek(topic_partition, start_offset)
+    bounded_reading = BoundedReading(
+        consumer,
+        {topic_partition: end_offset for topic_partition, (_, end_offset) in ranges.items()},
+    )
+    while not await bounded_reading.check_finished():
+        records_by_partition = await consumer.getmany(
+            max_records=RECORDS_PER_POLL, timeout_ms=POLL_MS
+        )
+        for topic_partition, records in records_by_partition.items():
+            record_count, last_offsets = counts_and_offsets[topic_partition]
+            offsets = [
+                record.offset
+                for record in bounded_reading.records_before_end(topic_partition, records)
+            ]
+            last_offsets.extend(offsets)
+            counts_and_offsets[topic_partition] = (record_count + len(offsets), last_offsets)
     consumer.resume(*ranges)
-    return found
+    return counts_and_offsets

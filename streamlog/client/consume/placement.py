@@ -118,7 +118,7 @@ class StartOffsetResolver:
 
     def assign(self, pairs: Sequence[TopicPartition], start: StartPosition | None) -> None:
         """Replace the consumer's partitions. New ones begin at `start`. Raises PositionUnknown."""
-        allowed = (
+        allowed_starts = (
             "earliest",
             "latest",
             *(("committed",) if self.fetch_committed is not None else ()),
@@ -129,23 +129,31 @@ class StartOffsetResolver:
             check_start_time("start", start)
         elif isinstance(start, Real):
             start = checked_offset(start)
-        elif start not in allowed:
+        elif start not in allowed_starts:
             raise ValueError(
-                f"start is {start!r}; allowed are {', '.join(map(repr, allowed))}, an offset, a"
+                f"start is {start!r}; allowed are {', '.join(map(repr, allowed_starts))}, an offset, a"
                 " timedelta and a datetime"
             )
-        assigned = dict.fromkeys(pairs)
-        for pair in self.assignment:
-            self.fetcher.clear_access_error(pair.topic)
-        for pair in self.fetcher.partitions:
-            is_gone = self.fetcher.is_topic_deleted(pair)
-            if is_gone or pair not in assigned:
-                self.remove(pair)
-            self._is_metadata_stale |= is_gone
-        known = dict.fromkeys(self.fetcher.partitions)
-        self._unresolved_starts = {pair: start for pair in pairs if pair not in known}
+        assigned_partitions = dict.fromkeys(pairs)
+        for topic_partition in self.assignment:
+            self.fetcher.clear_access_error(topic_partition.topic)
+        for topic_partition in self.fetcher.partitions:
+            is_topic_deleted = self.fetcher.is_topic_deleted(topic_partition)
+            if is_topic_deleted or topic_partition not in assigned_partitions:
+                self.remove(topic_partition)
+            self._is_metadata_stale |= is_topic_deleted
+        fetched_partitions = dict.fromkeys(self.fetcher.partitions)
+        self._unresolved_starts = {
+            topic_partition: start
+            for topic_partition in pairs
+            if topic_partition not in fetched_partitions
+        }
         self._out_of_range_positions.clear()
-        self._paused = {pair: None for pair in self._paused if pair in assigned}
+        self._paused = {
+            topic_partition: None
+            for topic_partition in self._paused
+            if topic_partition in assigned_partitions
+        }
         self._allow_permission_retry()
 
     # Changes by the consumer group.
@@ -199,13 +207,13 @@ class StartOffsetResolver:
 
     def remove(self, pair: TopicPartition) -> None:
         """Remove a partition from the assignment."""
-        for kept in (
+        for partition_map in (
             self._unresolved_starts,
             self._out_of_range_positions,
             self._paused,
             self._paused_by_group,
         ):
-            kept.pop(pair, None)
+            partition_map.pop(pair, None)
         if self.on_partition_removed is not None:
             self.on_partition_removed(pair)
         if self.fetcher.state_of(pair) is not None:
@@ -218,9 +226,9 @@ class StartOffsetResolver:
         Partitions that the consumer group has paused, or that wait for a `seek`, are left out.
         """
         return [
-            pair
-            for pair, start in self._unresolved_starts.items()
-            if pair not in self._paused_by_group
+            topic_partition
+            for topic_partition, start in self._unresolved_starts.items()
+            if topic_partition not in self._paused_by_group
             and (start != "committed" or self.fetch_committed is not None)
         ]
 
@@ -242,9 +250,9 @@ class StartOffsetResolver:
         if state is not None and pair not in self._paused_by_group:
             self.fetcher.resume(state)
 
-    def _check_assigned(self, pair: TopicPartition) -> None:
-        if pair not in self._unresolved_starts:
-            self.state_of(pair)
+    def _check_assigned(self, topic_partition: TopicPartition) -> None:
+        if topic_partition not in self._unresolved_starts:
+            self.state_of(topic_partition)
 
     def seek(self, pair: TopicPartition, offset: int) -> None:
         """Move a partition to an offset. Raises ValueError if it is not assigned."""
@@ -272,11 +280,17 @@ class StartOffsetResolver:
         try:
             await self.place()
         except PermissionDenied:
-            for name in dict.fromkeys(pair.topic for pair in self._unresolved_starts):
+            for name in dict.fromkeys(
+                topic_partition.topic for topic_partition in self._unresolved_starts
+            ):
                 try:
                     topic_id = (await self._metadata.topic(name)).topic_id
                     await self.place(
-                        {pair: topic_id for pair in self._unresolved_starts if pair.topic == name}
+                        {
+                            topic_partition: topic_id
+                            for topic_partition in self._unresolved_starts
+                            if topic_partition.topic == name
+                        }
                     )
                 except PermissionDenied as error:
                     self.fetcher.denied(name, error)
@@ -299,32 +313,41 @@ class StartOffsetResolver:
         if self._is_metadata_stale:
             await self._metadata.refresh()
             self._is_metadata_stale = False
-        by_start: dict[StartPosition, list[TopicPartition]] = {}
-        for pair, start in (await self._load_start_positions(topic_ids)).items():
-            by_start.setdefault(start, []).append(pair)
-        for start, pairs in by_start.items():
+        partitions_by_start: dict[StartPosition, list[TopicPartition]] = {}
+        for topic_partition, start in (await self._load_start_positions(topic_ids)).items():
+            partitions_by_start.setdefault(start, []).append(topic_partition)
+        for start, partitions in partitions_by_start.items():
             if isinstance(start, int):
-                offsets = dict.fromkeys(pairs, start)
+                offsets = dict.fromkeys(partitions, start)
             else:
-                found = await self.offsets(pairs, self._to_offset_target(start))
-                offsets = {pair: at.offset for pair, at in found.items()}
+                lookup_results = await self.offsets(partitions, self._to_offset_target(start))
+                offsets = {
+                    topic_partition: lookup_result.offset
+                    for topic_partition, lookup_result in lookup_results.items()
+                }
                 await self._commit_chosen_starts(start, offsets)
-            for pair in pairs:
-                topic = await self._metadata.topic(pair.topic)
-                if topic_ids is not None and topic_ids[pair] != topic.topic_id:
+            for topic_partition in partitions:
+                topic = await self._metadata.topic(topic_partition.topic)
+                if topic_ids is not None and topic_ids[topic_partition] != topic.topic_id:
                     continue
-                now = self._unresolved_starts.get(pair)
-                if now is None:
+                current_start = self._unresolved_starts.get(topic_partition)
+                if current_start is None:
                     continue  # The partition was removed meanwhile.
-                del self._unresolved_starts[pair]
-                offset = now if isinstance(now, int) else offsets[pair]
-                paused = pair in self._paused or pair in self._paused_by_group
-                self.fetcher.add(pair, topic.topic_id, offset, paused=paused)
+                del self._unresolved_starts[topic_partition]
+                offset = (
+                    current_start if isinstance(current_start, int) else offsets[topic_partition]
+                )
+                is_paused = (
+                    topic_partition in self._paused or topic_partition in self._paused_by_group
+                )
+                self.fetcher.add(topic_partition, topic.topic_id, offset, paused=is_paused)
                 if self.on_start_resolved is not None:
-                    self.on_start_resolved(pair, offset)
-                if pair in self._out_of_range_positions:
-                    before, why = self._out_of_range_positions.pop(pair)
-                    self._report_reset(pair, before, offset, why)
+                    self.on_start_resolved(topic_partition, offset)
+                if topic_partition in self._out_of_range_positions:
+                    previous_offset, reset_reason = self._out_of_range_positions.pop(
+                        topic_partition
+                    )
+                    self._report_reset(topic_partition, previous_offset, offset, reset_reason)
 
     async def _commit_chosen_starts(
         self, start: StartPosition, offsets: Mapping[TopicPartition, int]
@@ -334,17 +357,17 @@ class StartOffsetResolver:
         Applying "earliest" again skips no records, so its offsets are committed only to replace an offset
         that was out of range.
         """
-        fresh = {
-            pair: offset
-            for pair, offset in offsets.items()
-            if not isinstance(self._unresolved_starts.get(pair, offset), int)
-            and (start != "earliest" or pair in self._out_of_range_positions)
+        offsets_to_commit = {
+            topic_partition: offset
+            for topic_partition, offset in offsets.items()
+            if not isinstance(self._unresolved_starts.get(topic_partition, offset), int)
+            and (start != "earliest" or topic_partition in self._out_of_range_positions)
         }
-        if fresh and self.keep is not None:
+        if offsets_to_commit and self.keep is not None:
             self._unresolved_starts.update(
-                fresh
+                offsets_to_commit
             )  # A concurrent `place` must not apply the policy again.
-            await self.keep(fresh)
+            await self.keep(offsets_to_commit)
 
     async def _load_start_positions(
         self, topic_ids: Mapping[TopicPartition, int] | None
@@ -354,16 +377,22 @@ class StartOffsetResolver:
         With `topic_ids`, only the partitions that it lists are included.
         """
         starts = {
-            pair: start
-            for pair, start in self._unresolved_starts.items()
-            if topic_ids is None or pair in topic_ids
+            topic_partition: start
+            for topic_partition, start in self._unresolved_starts.items()
+            if topic_ids is None or topic_partition in topic_ids
         }
-        committed = [pair for pair, start in starts.items() if start == "committed"]
-        if committed:
-            found = {} if self.fetch_committed is None else await self.fetch_committed(committed)
-            for pair in committed:
-                start = self._to_start_position(found.get(pair))
-                starts[pair] = self.default_start() if start == "committed" else start
+        partitions_to_look_up = [
+            topic_partition for topic_partition, start in starts.items() if start == "committed"
+        ]
+        if partitions_to_look_up:
+            group_starts = (
+                {}
+                if self.fetch_committed is None
+                else await self.fetch_committed(partitions_to_look_up)
+            )
+            for topic_partition in partitions_to_look_up:
+                start = self._to_start_position(group_starts.get(topic_partition))
+                starts[topic_partition] = self.default_start() if start == "committed" else start
         return starts
 
     def _to_offset_target(self, start: StartPosition) -> OffsetTarget:
@@ -379,49 +408,61 @@ class StartOffsetResolver:
         Raises TopicUnknown, ValueError or ConnectionLost.
         """
         ids = await self._metadata.partition_ids(pairs)
-        found = await self._offset_lookup.find_offsets(list(ids.values()), position)
-        return dict(zip(ids, found, strict=True))
+        lookup_results = await self._offset_lookup.find_offsets(list(ids.values()), position)
+        return dict(zip(ids, lookup_results, strict=True))
 
     async def records_at(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
-        found = await self._offset_lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
-        return {pair: found[each] for pair, each in ids.items() if each in found}
+        records_by_id = await self._offset_lookup.records_at(
+            {ids[topic_partition]: offsets[topic_partition] for topic_partition in ids}, timeout_ms
+        )
+        return {
+            topic_partition: records_by_id[partition_id]
+            for topic_partition, partition_id in ids.items()
+            if partition_id in records_by_id
+        }
 
     def on_out_of_range(self, state: PartitionFetchState, error: OffsetOutOfRange) -> None:
         """Handle an OffsetOutOfRange from a fetch, as the `below_start` or `above_end` policy says."""
         error = _with_partition_name(state, error)
         try:
-            first = int(error.metadata["log_start_offset"])
+            log_start_offset = int(error.metadata["log_start_offset"])
         except (KeyError, ValueError):
             self.fetcher.fail_partition(state, error)
             return
         offset = state.fetch_offset
-        policy, why = self._policies.for_out_of_range_offset(offset, first)
-        pair = TopicPartition(state.topic, state.partition)
+        policy, reset_reason = self._policies.for_out_of_range_offset(offset, log_start_offset)
+        topic_partition = TopicPartition(state.topic, state.partition)
         if policy == "error":
             self.fetcher.fail_partition(state, error)
         else:
-            self.fetcher.remove(pair)
-            self._unresolved_starts[pair] = policy
-            self._out_of_range_positions[pair] = offset, why
+            self.fetcher.remove(topic_partition)
+            self._unresolved_starts[topic_partition] = policy
+            self._out_of_range_positions[topic_partition] = offset, reset_reason
             self.fetcher.wake()
             self.start_lookup_needed.set()
 
     def _report_reset(
-        self, pair: TopicPartition, before: int, to: int, why: Literal["below_start", "above_end"]
+        self,
+        topic_partition: TopicPartition,
+        from_offset: int,
+        to_offset: int,
+        reset_reason: Literal["below_start", "above_end"],
     ) -> None:
-        reset = PositionReset(pair.topic, pair.partition, before, to, why)
+        reset = PositionReset(
+            topic_partition.topic, topic_partition.partition, from_offset, to_offset, reset_reason
+        )
         LOG.warning(
             "position_reset",
             extra={
-                "topic": pair.topic,
-                "partition": pair.partition,
-                "from_offset": before,
-                "to_offset": to,
-                "why": why,
+                "topic": topic_partition.topic,
+                "partition": topic_partition.partition,
+                "from_offset": from_offset,
+                "to_offset": to_offset,
+                "why": reset_reason,
             },
         )
         if self._on_reset is not None:

@@ -67,10 +67,10 @@ class ConsumerPositionMethods:
             ```
         """
         self._check_and_end_iteration()
-        pairs = topic_partitions(partitions)
+        checked_partitions = topic_partitions(partitions)
         if self._group is not None:
             self._group.before_manual_assign()
-        self._start_resolver.assign(pairs, start)
+        self._start_resolver.assign(checked_partitions, start)
 
     async def partitions_for(self, topic: str) -> list[int]:
         """Return the partition numbers of a topic.
@@ -133,22 +133,24 @@ class ConsumerPositionMethods:
             times_ms: The time for each (topic, number) pair, as Unix milliseconds or a datetime
                 with a time zone.
         """
-        for time_ms, pairs in _group_by_time(
+        for time_ms, partitions in _group_by_time(
             checked_partition_mapping("times_ms", times_ms)
         ).items():
-            await self._seek_all(pairs, time_ms)
+            await self._seek_all(partitions, time_ms)
 
-    async def _seek_all(self, partitions: Sequence[Partitions], to: OffsetTarget) -> None:
+    async def _seek_all(
+        self, partitions: Sequence[Partitions], offset_target: OffsetTarget
+    ) -> None:
         self._check_and_end_iteration()
-        pairs = topic_partitions(partitions) or self._start_resolver.assignment
-        found = await self._start_resolver.offsets(pairs, to)
-        for pair in pairs:
-            self._seek(pair, found[pair].offset)
+        checked_partitions = topic_partitions(partitions) or self._start_resolver.assignment
+        lookup_results = await self._start_resolver.offsets(checked_partitions, offset_target)
+        for topic_partition in checked_partitions:
+            self._seek(topic_partition, lookup_results[topic_partition].offset)
 
-    def _seek(self, pair: TopicPartition, offset: int) -> None:
-        self._start_resolver.seek(pair, offset)
+    def _seek(self, topic_partition: TopicPartition, offset: int) -> None:
+        self._start_resolver.seek(topic_partition, offset)
         if self._group is not None:
-            self._group.progress.on_seek(pair)
+            self._group.progress.on_seek(topic_partition)
 
     async def position(self, partition: tuple[str, int]) -> int:
         """Return the position of an assigned partition.
@@ -163,14 +165,14 @@ class ConsumerPositionMethods:
             ValueError: The partition is not assigned.
         """
         self._check_and_end_iteration()
-        pair = checked_topic_partition(partition)
+        topic_partition = checked_topic_partition(partition)
         if self._group is None or not self._group.is_member:
             await self._start_resolver.resolve_permitted_starts()
-            if self._start_resolver.fetcher.state_of(pair) is None:
+            if self._start_resolver.fetcher.state_of(topic_partition) is None:
                 await self._start_resolver.place()  # This raises the reason why it has no position.
         else:
-            await self._group.ensure_start_offset(pair)
-        position = self._start_resolver.state_of(pair).position
+            await self._group.ensure_start_offset(topic_partition)
+        position = self._start_resolver.state_of(topic_partition).position
         assert position is not None
         return position
 
@@ -199,12 +201,15 @@ class ConsumerPositionMethods:
         return await self._boundary_offsets(partitions, "latest")
 
     async def _boundary_offsets(
-        self, partitions: Iterable[tuple[str, int]], which: OffsetTarget
+        self, partitions: Iterable[tuple[str, int]], offset_target: OffsetTarget
     ) -> dict[TopicPartition, int]:
         self._check_and_end_iteration()
-        pairs = topic_partitions(partitions)
-        found = await self._start_resolver.offsets(pairs, which)
-        return {pair: at.offset for pair, at in found.items()}
+        checked_partitions = topic_partitions(partitions)
+        lookup_results = await self._start_resolver.offsets(checked_partitions, offset_target)
+        return {
+            topic_partition: lookup_result.offset
+            for topic_partition, lookup_result in lookup_results.items()
+        }
 
     async def offsets_for_times(
         self, times_ms: Mapping[tuple[str, int], TimeMs]
@@ -220,10 +225,10 @@ class ConsumerPositionMethods:
         """
         self._check_and_end_iteration()
         times = checked_partition_mapping("times_ms", times_ms)
-        found: dict[TopicPartition, OffsetAtTime] = {}
-        for time_ms, pairs in _group_by_time(times).items():
-            found |= await self._start_resolver.offsets(pairs, time_ms)
-        return {pair: found[pair] for pair in times}
+        lookup_results: dict[TopicPartition, OffsetAtTime] = {}
+        for time_ms, partitions in _group_by_time(times).items():
+            lookup_results |= await self._start_resolver.offsets(partitions, time_ms)
+        return {topic_partition: lookup_results[topic_partition] for topic_partition in times}
 
     def pause(self, *partitions: Partitions) -> None:
         """Stop returning records of assigned partitions until `resume` is called.
@@ -232,8 +237,8 @@ class ConsumerPositionMethods:
             *partitions: (topic, number) pairs, or one collection of pairs.
         """
         self._check_and_end_iteration()
-        for pair in topic_partitions(partitions):
-            self._start_resolver.pause(pair)
+        for topic_partition in topic_partitions(partitions):
+            self._start_resolver.pause(topic_partition)
 
     def resume(self, *partitions: Partitions) -> None:
         """Continue reading paused partitions.
@@ -242,8 +247,8 @@ class ConsumerPositionMethods:
             *partitions: (topic, number) pairs, or one collection of pairs.
         """
         self._check_and_end_iteration()
-        for pair in topic_partitions(partitions):
-            self._start_resolver.resume(pair)
+        for topic_partition in topic_partitions(partitions):
+            self._start_resolver.resume(topic_partition)
 
     def _check_and_end_iteration(self) -> None:
         """Check that the consumer is usable, and end any record iterator so that positions are exact."""
@@ -258,7 +263,7 @@ class ConsumerPositionMethods:
 
 def _group_by_time(times: Mapping[TopicPartition, TimeMs]) -> dict[int, list[TopicPartition]]:
     """Group partitions by Unix milliseconds, so that those with one time share a request."""
-    by_time: dict[int, list[TopicPartition]] = {}
-    for pair, time in times.items():
-        by_time.setdefault(checked_time_ms("time", time), []).append(pair)
-    return by_time
+    partitions_by_time: dict[int, list[TopicPartition]] = {}
+    for topic_partition, time in times.items():
+        partitions_by_time.setdefault(checked_time_ms("time", time), []).append(topic_partition)
+    return partitions_by_time

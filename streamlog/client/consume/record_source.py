@@ -105,11 +105,14 @@ class RecordSource:
 
         The next read from this source ends the iterator, and returns the records that were left in it.
         """
-        raw, batch = self._take_raw_and_deserialized(None)
-        if raw is None or batch is None:
+        raw_batch, batch = self._take_raw_and_deserialized(None)
+        if raw_batch is None or batch is None:
             return None
         iterator = iter(batch.records)
-        self._iteration = raw._replace(records=raw.records[: len(batch.records)]), iterator
+        self._iteration = (
+            raw_batch._replace(records=raw_batch.records[: len(batch.records)]),
+            iterator,
+        )
         return iterator
 
     def one(self) -> ConsumerRecord | None:
@@ -134,13 +137,15 @@ class RecordSource:
         if self._iteration is None:
             return
         (batch, iterator), self._iteration = self._iteration, None
-        left = length_hint(iterator)
-        if left:
+        remaining_count = length_hint(iterator)
+        if remaining_count:
             deque(iterator, maxlen=0)
-            self._keep_for_next_read(batch._replace(records=batch.records[-left:]))
-        if self.gate is not None and left < len(batch.records):
-            pair = TopicPartition(batch.topic, batch.partition)
-            self.gate.on_iteration_ended(pair, batch.records[-left - 1].offset)
+            self._keep_for_next_read(batch._replace(records=batch.records[-remaining_count:]))
+        if self.gate is not None and remaining_count < len(batch.records):
+            topic_partition = TopicPartition(batch.topic, batch.partition)
+            self.gate.on_iteration_ended(
+                topic_partition, batch.records[-remaining_count - 1].offset
+            )
 
     # The state of the current iteration.
 
@@ -151,9 +156,9 @@ class RecordSource:
             return None
         if self._iteration is not None:
             batch, iterator = self._iteration
-            left = length_hint(iterator)
-            if left and pair == (batch.topic, batch.partition):
-                return batch.records[-left].offset
+            remaining_count = length_hint(iterator)
+            if remaining_count and pair == (batch.topic, batch.partition):
+                return batch.records[-remaining_count].offset
         return state.position
 
     def last_iterated_offset(self, pair: TopicPartition) -> int | None:
@@ -164,10 +169,10 @@ class RecordSource:
         if self._iteration is None:
             return None
         batch, iterator = self._iteration
-        left = length_hint(iterator)
-        if left == len(batch.records) or pair != (batch.topic, batch.partition):
+        remaining_count = length_hint(iterator)
+        if remaining_count == len(batch.records) or pair != (batch.topic, batch.partition):
             return None
-        return batch.records[-left - 1].offset
+        return batch.records[-remaining_count - 1].offset
 
     @property
     def left_to_iterate(self) -> int:
@@ -205,14 +210,14 @@ class RecordSource:
             ).records
         ):
             return None, None
-        made = (
+        deserialized_batch = (
             batch
             if self.skips_deserialization or not self._has_deserializer
             else self._deserialize_batch(batch)
         )
         if gate is not None:
             gate.on_records_returned(TopicPartition(batch.topic, batch.partition))
-        return batch, made
+        return batch, deserialized_batch
 
     def _take_records_with_schemas(
         self, batch: ConsumerBatch, schemas: SchemaPrefetcher
@@ -234,10 +239,10 @@ class RecordSource:
             if state is not None and not state.paused and state.position == batch.records[0].offset:
                 state.position = batch.records[-1].offset + 1
                 return batch
-        while (current := self._fetcher.peek_batch()) is not None:
-            records = self._decode(*current)
+        while (state_and_batch := self._fetcher.peek_batch()) is not None:
+            records = self._decode(*state_and_batch)
             if records:
-                state = current[0]
+                state = state_and_batch[0]
                 return ConsumerBatch(state.topic, state.partition, records)
             self._fetcher.has_skipped_offsets = True
         return None
@@ -249,12 +254,12 @@ class RecordSource:
 
     def _keep_for_next_read(self, batch: ConsumerBatch) -> None:
         """Keep decoded records for the next read to return first, and rewind the position to them."""
-        pair = TopicPartition(batch.topic, batch.partition)
+        topic_partition = TopicPartition(batch.topic, batch.partition)
         if self._leftover_batch is not None:
-            assert pair == (self._leftover_batch.topic, self._leftover_batch.partition)
+            assert topic_partition == (self._leftover_batch.topic, self._leftover_batch.partition)
             batch = batch._replace(records=batch.records + self._leftover_batch.records)
         self._leftover_batch = batch
-        state = self._fetcher.state_of(pair)
+        state = self._fetcher.state_of(topic_partition)
         if state is not None:
             state.position = batch.records[0].offset
 

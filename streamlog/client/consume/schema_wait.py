@@ -46,8 +46,12 @@ class SchemaPrefetcher:
         `wake` is called whenever a schema fetch ends, so that the consumer tries the waiting records
         again.
         """
-        parts = {"key": of_key, "value": of_value}
-        self._deserializers = [(attrgetter(name), each) for name, each in parts.items() if each]
+        deserializers_by_part = {"key": of_key, "value": of_value}
+        self._deserializers = [
+            (attrgetter(name), deserializer)
+            for name, deserializer in deserializers_by_part.items()
+            if deserializer
+        ]
         self._wake_reader = wake
         self._tasks = Tasks(
             lambda error: self._finish_fetch(client_defect_error("consumer", error))
@@ -62,27 +66,29 @@ class SchemaPrefetcher:
 
         If the previous fetch of that same schema failed, raise its ClientError once instead.
         """
-        count = len(records)
+        ready_count = len(records)
         for part_of, deserializer in self._deserializers:
-            headers = [(part_of(record) or b"")[:HEADER_BYTES] for record in records[:count]]
+            headers = [(part_of(record) or b"")[:HEADER_BYTES] for record in records[:ready_count]]
             # The headers are checked in the order of their first use.
-            lacking = next(filter(deserializer._lacks_schema, dict.fromkeys(headers)), None)
-            if lacking is not None and not (count := headers.index(lacking)):
-                self._start_fetch(deserializer, lacking, records[0])
+            uncached_header = next(filter(deserializer._lacks_schema, dict.fromkeys(headers)), None)
+            if uncached_header is not None and not (ready_count := headers.index(uncached_header)):
+                self._start_fetch(deserializer, uncached_header, records[0])
                 break
-        return count
+        return ready_count
 
     async def close(self) -> None:
         """Cancel the running schema fetch, if there is one."""
         await self._tasks.close()
 
     def _start_fetch(
-        self, deserializer: SchemaFetchingDeserializer, header: bytes, first: ConsumerRecord
+        self, deserializer: SchemaFetchingDeserializer, header: bytes, first_record: ConsumerRecord
     ) -> None:
         error = self._last_fetch_error
         self._last_fetch_error = None
         if error is not None and header == self._last_schema_header:
-            error.add_note(f"needed for {first.topic}/{first.partition} at offset {first.offset}")
+            error.add_note(
+                f"needed for {first_record.topic}/{first_record.partition} at offset {first_record.offset}"
+            )
             raise error
         if not self._is_fetching:
             self._is_fetching = True

@@ -124,9 +124,12 @@ class ConsumerGroupMethods(ConsumerPositionMethods):
             WrongUse: The consumer has no `group`.
         """
         self._check_usable()
-        pairs = topic_partitions(partitions)
-        found = await self._require_group("committed").committed.of(pairs)
-        return {pair: found.get(pair) for pair in pairs}
+        checked_partitions = topic_partitions(partitions)
+        committed_offsets = await self._require_group("committed").committed.of(checked_partitions)
+        return {
+            topic_partition: committed_offsets.get(topic_partition)
+            for topic_partition in checked_partitions
+        }
 
     def lag(self) -> dict[TopicPartition, int]:
         """Return how far this consumer is behind, without contacting the cluster.
@@ -136,13 +139,13 @@ class ConsumerGroupMethods(ConsumerPositionMethods):
                 Partitions for which no response has arrived yet are left out.
         """
         self._check_usable()
-        found: dict[TopicPartition, int] = {}
-        for pair in self._fetcher.partitions:
-            state = self._fetcher.state_of(pair)
-            position = self._source.position_of(pair)
+        lag_by_partition: dict[TopicPartition, int] = {}
+        for topic_partition in self._fetcher.partitions:
+            state = self._fetcher.state_of(topic_partition)
+            position = self._source.position_of(topic_partition)
             if state is not None and position is not None and state.high_watermark is not None:
-                found[pair] = max(state.high_watermark - position, 0)
-        return found
+                lag_by_partition[topic_partition] = max(state.high_watermark - position, 0)
+        return lag_by_partition
 
     @property
     def membership(self) -> MembershipView:
@@ -221,10 +224,10 @@ class ConsumerGroupMethods(ConsumerPositionMethods):
             _checked_offsets(offsets)
         )
 
-    def _require_group(self, what: str) -> ConsumerGroup:
-        """Return the consumer's `ConsumerGroup`, or raise a WrongUse that names the method `what`."""
+    def _require_group(self, method_name: str) -> ConsumerGroup:
+        """Return the consumer's `ConsumerGroup`, or raise a WrongUse that names the method `method_name`."""
         if self._group is None:
-            raise WrongUse(f"{what}: the consumer has no group; make it with group=...")
+            raise WrongUse(f"{method_name}: the consumer has no group; make it with group=...")
         return self._group
 
 
@@ -234,14 +237,16 @@ def _checked_offsets(
     if offsets is None:
         return None
     return {
-        pair: _to_offset_and_metadata(at)
-        for pair, at in checked_partition_mapping("offsets", offsets).items()
+        topic_partition: _to_offset_and_metadata(given_offset)
+        for topic_partition, given_offset in checked_partition_mapping("offsets", offsets).items()
     }
 
 
-def _to_offset_and_metadata(at: object) -> OffsetAndMetadata:
-    if not isinstance(at, tuple):
-        return OffsetAndMetadata(checked_offset(at))
-    offset, metadata = OffsetAndMetadata(*at[:2])  # Kafka's clients add an epoch as a third field.
+def _to_offset_and_metadata(given_offset: object) -> OffsetAndMetadata:
+    if not isinstance(given_offset, tuple):
+        return OffsetAndMetadata(checked_offset(given_offset))
+    offset, metadata = OffsetAndMetadata(
+        *given_offset[:2]
+    )  # Kafka's clients add an epoch as a third field.
     check_text(metadata=metadata or "")
     return OffsetAndMetadata(checked_offset(offset), metadata or "")

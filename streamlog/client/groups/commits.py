@@ -60,9 +60,12 @@ class PendingCommit:
         """Return the offsets as protobuf messages."""
         return [
             pb.GroupOffset(
-                topic_id=topic_id, partition=number, offset=at.offset, metadata=at.metadata
+                topic_id=topic_id,
+                partition=partition,
+                offset=commit_entry.offset,
+                metadata=commit_entry.metadata,
             )
-            for (topic_id, number), at in self.offsets.items()
+            for (topic_id, partition), commit_entry in self.offsets.items()
         ]
 
     def end(self, error: ClientError | None) -> None:
@@ -93,14 +96,19 @@ class OffsetCommitQueue:
         merges: bool,
     ) -> PendingCommit:
         """Queue an atomic commit of these offsets. Raises BufferFull."""
-        last = self._waiting[-1] if self._waiting else None
-        if merges and last is not None and last.may_merge and last.epoch == epoch:
-            if len(last.callbacks) >= CALLBACKS_MAX:
-                raise _queue_full_error(len(last.callbacks), CALLBACKS_MAX)
-            last.offsets.update(offsets)
-            last.partitions_by_id.update(names)
-            last.callbacks.append(on_outcome)
-            return last
+        last_commit = self._waiting[-1] if self._waiting else None
+        if (
+            merges
+            and last_commit is not None
+            and last_commit.may_merge
+            and last_commit.epoch == epoch
+        ):
+            if len(last_commit.callbacks) >= CALLBACKS_MAX:
+                raise _queue_full_error(len(last_commit.callbacks), CALLBACKS_MAX)
+            last_commit.offsets.update(offsets)
+            last_commit.partitions_by_id.update(names)
+            last_commit.callbacks.append(on_outcome)
+            return last_commit
         if len(self._waiting) >= WAITING_COMMITS_MAX:
             raise _queue_full_error(len(self._waiting), WAITING_COMMITS_MAX)
         commit = PendingCommit(epoch, dict(offsets), dict(names), [on_outcome], merges)
@@ -179,7 +187,9 @@ class OffsetCommitQueue:
     def pending_partitions(self) -> list[TopicPartition]:
         """The partitions that have unanswered commits."""
         return [
-            pair for commit in self._unanswered_commits for pair in commit.partitions_by_id.values()
+            topic_partition
+            for commit in self._unanswered_commits
+            for topic_partition in commit.partitions_by_id.values()
         ]
 
     def has_pending_for(self, partitions: Iterable[PartitionId]) -> bool:
@@ -193,8 +203,8 @@ class OffsetCommitQueue:
     @property
     def _unanswered_commits(self) -> list[PendingCommit]:
         """The unanswered commits, oldest first."""
-        sent = [] if self._in_flight is None else [self._in_flight]
-        return [*sent, *self._waiting]
+        in_flight_commits = [] if self._in_flight is None else [self._in_flight]
+        return [*in_flight_commits, *self._waiting]
 
     def _take_all(self) -> list[PendingCommit]:
         commits = self._unanswered_commits
@@ -213,9 +223,14 @@ def commit_refused_error(
     """
     if is_access_error(error):
         return copy_error(error)
-    by_text = {f"{topic_id}/{number}": pair for (topic_id, number), pair in names.items()}
-    named = [
-        by_text[text] for text in error.metadata.get("partitions", "").split(",") if text in by_text
+    partitions_by_text = {
+        f"{topic_id}/{partition}": topic_partition
+        for (topic_id, partition), topic_partition in names.items()
+    }
+    refused_partitions = [
+        partitions_by_text[text]
+        for text in error.metadata.get("partitions", "").split(",")
+        if text in partitions_by_text
     ]
     return CommitRefused(
         error.message,
@@ -224,13 +239,13 @@ def commit_refused_error(
         metadata=error.metadata,
         retriable=error.retriable,
         indefinite=error.indefinite,
-        partitions=named or list(names.values()),
+        partitions=refused_partitions or list(names.values()),
     )
 
 
-def _queue_full_error(count: int, most: int) -> BufferFull:
+def _queue_full_error(count: int, count_max: int) -> BufferFull:
     return BufferFull(
-        f"{count} of at most {most} commits wait for the coordinator",
+        f"{count} of at most {count_max} commits wait for the coordinator",
         code=RESOURCE_EXHAUSTED,
         retriable=True,
     )

@@ -36,37 +36,48 @@ class CommittedOffsetsClient:
         "earliest" is for a partition that is younger than the group. Other partitions without a committed
         offset are left out.
         """
-        found, from_start = await self._fetch_pages(pairs)
+        committed_offsets, from_start_partitions = await self._fetch_pages(pairs)
         return {
-            **dict.fromkeys(from_start, "earliest"),
-            **{pair: at.offset for pair, at in found.items()},
+            **dict.fromkeys(from_start_partitions, "earliest"),
+            **{
+                topic_partition: commit_entry.offset
+                for topic_partition, commit_entry in committed_offsets.items()
+            },
         }
 
     async def _fetch_pages(
-        self, pairs: Sequence[TopicPartition]
+        self, partitions: Sequence[TopicPartition]
     ) -> tuple[dict[TopicPartition, OffsetAndMetadata], list[TopicPartition]]:
         """Return the committed offsets, and the partitions that must be read from their start."""
-        ids = await self._metadata.partition_ids(pairs)
-        names = {partition_id: pair for pair, partition_id in ids.items()}
+        ids = await self._metadata.partition_ids(partitions)
+        partitions_by_id = {
+            partition_id: topic_partition for topic_partition, partition_id in ids.items()
+        }
         request = pb.FetchOffsetsRequest(
             group=self._group,
             partitions=[
-                pb.GroupPartition(topic_id=topic_id, partition=number) for topic_id, number in names
+                pb.GroupPartition(topic_id=topic_id, partition=partition)
+                for topic_id, partition in partitions_by_id
             ],
             require_stable=True,
         )
-        found: dict[TopicPartition, OffsetAndMetadata] = {}
-        from_start: list[TopicPartition] = []
-        while names:
+        committed_offsets: dict[TopicPartition, OffsetAndMetadata] = {}
+        from_start_partitions: list[TopicPartition] = []
+        while partitions_by_id:
             page = await self._calls.call(self._group, request, pb.FetchOffsetsResponse)
-            for at in page.offsets:
-                pair = names[at.topic_id, at.partition]
-                found[pair] = OffsetAndMetadata(at.offset, at.metadata)
-            from_start += [names[at.topic_id, at.partition] for at in page.from_start]
+            for group_offset in page.offsets:
+                topic_partition = partitions_by_id[group_offset.topic_id, group_offset.partition]
+                committed_offsets[topic_partition] = OffsetAndMetadata(
+                    group_offset.offset, group_offset.metadata
+                )
+            from_start_partitions += [
+                partitions_by_id[group_partition.topic_id, group_partition.partition]
+                for group_partition in page.from_start
+            ]
             if not page.next_page_token:
                 break
             request.page_token = page.next_page_token
-        return found, from_start
+        return committed_offsets, from_start_partitions
 
     async def store(self, commit: PendingCommit) -> None:
         """Commit offsets without being a member of the consumer group. Raises ClientError.

@@ -101,32 +101,37 @@ class ConsumerCommitter:
 
         Raises CommitRefused, ConnectionLost or BufferFull, or ClientClosed if the consumer closes.
         """
-        chosen = self._offsets_to_commit(offsets)
-        if not chosen:
+        offsets_to_commit = self._offsets_to_commit(offsets)
+        if not offsets_to_commit:
             return
         if self.member is None:
-            await self._metadata.partition_ids(chosen)
-        ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
+            await self._metadata.partition_ids(offsets_to_commit)
+        outcome_future: asyncio.Future[ClientError | None] = (
+            asyncio.get_running_loop().create_future()
+        )
 
         def on_outcome(error: ClientError | None) -> None:
-            if not ended.done():
-                ended.set_result(error)
+            if not outcome_future.done():
+                outcome_future.set_result(error)
 
-        added = self._enqueue(
-            chosen, on_outcome, merges=False, by_application=self._sets_processed_offset(offsets)
+        queued_commits = self._enqueue(
+            offsets_to_commit,
+            on_outcome,
+            merges=False,
+            by_application=self._sets_processed_offset(offsets),
         )
         try:
-            error = await self.timeouts.wait(ended)
+            error = await self.timeouts.wait(outcome_future)
         except TimeoutError:
             raise ConnectionLost(
                 f"the coordinator of group {self._group} did not answer the commit within"
                 f" {self.timeouts.timeout_ms:.0f} ms",
                 code=DEADLINE_EXCEEDED,
                 retriable=True,
-                indefinite=any(commit.was_sent for commit in added),
+                indefinite=any(commit.was_sent for commit in queued_commits),
             ) from None
         finally:
-            for commit in added:
+            for commit in queued_commits:
                 self._commits.abandon(commit)
         if error is not None:
             raise error
@@ -138,19 +143,22 @@ class ConsumerCommitter:
         """
         requested_offsets: dict[TopicPartition, OffsetAndMetadata] = dict(offsets or {})
         try:
-            chosen = self._offsets_to_commit(offsets)
+            offsets_to_commit = self._offsets_to_commit(offsets)
         except CommitRefused as error:
             if on_commit is None:
                 raise
             call_and_log_errors(on_commit, error, requested_offsets)
             return
-        if not chosen:
+        if not offsets_to_commit:
             if on_commit is not None:
                 call_and_log_errors(on_commit, None, {})
             return
-        on_outcome = self._outcome_callback(chosen, on_commit)
+        on_outcome = self._outcome_callback(offsets_to_commit, on_commit)
         self._enqueue(
-            chosen, on_outcome, merges=True, by_application=self._sets_processed_offset(offsets)
+            offsets_to_commit,
+            on_outcome,
+            merges=True,
+            by_application=self._sets_processed_offset(offsets),
         )
 
     def _sets_processed_offset(self, offsets: Offsets | None) -> bool:
@@ -168,20 +176,35 @@ class ConsumerCommitter:
         Raises CommitRefused if the member does not own a partition, or has lost it since it was read.
         """
         if offsets is None:
-            lost = self._progress.partitions_lost_while_processing
-            if lost and not self.in_callback:
-                raise _not_owned_error(lost, "they were lost after their records were read")
-            found = self._progress.uncommitted_offsets(self.partitions, handed=not self.in_callback)
-            return {pair: OffsetAndMetadata(offset) for pair, offset in found.items()}
-        if self.member is not None:
-            by_pair = self.member.owned_by_name
-            not_owned = [pair for pair in offsets if pair not in by_pair]
-            if not_owned:
-                raise _not_owned_error(not_owned, "the consumer does not own them now")
-            stale = [pair for pair in offsets if self._progress.was_read_before_loss(pair)]
-            if stale:
+            lost_partitions = self._progress.partitions_lost_while_processing
+            if lost_partitions and not self.in_callback:
                 raise _not_owned_error(
-                    stale,
+                    lost_partitions, "they were lost after their records were read"
+                )
+            uncommitted_offsets = self._progress.uncommitted_offsets(
+                self.partitions, handed=not self.in_callback
+            )
+            return {
+                topic_partition: OffsetAndMetadata(offset)
+                for topic_partition, offset in uncommitted_offsets.items()
+            }
+        if self.member is not None:
+            owned_partitions = self.member.owned_by_name
+            unowned_partitions = [
+                topic_partition
+                for topic_partition in offsets
+                if topic_partition not in owned_partitions
+            ]
+            if unowned_partitions:
+                raise _not_owned_error(unowned_partitions, "the consumer does not own them now")
+            stale_partitions = [
+                topic_partition
+                for topic_partition in offsets
+                if self._progress.was_read_before_loss(topic_partition)
+            ]
+            if stale_partitions:
+                raise _not_owned_error(
+                    stale_partitions,
                     "they were lost and assigned again after their records were"
                     " read; to set a position, seek there first",
                 )
@@ -201,24 +224,33 @@ class ConsumerCommitter:
             )
         if offsets is None:
             # The transaction may hold results of these records, which the next owner reads again.
-            if (dropped := self._progress.partition_lost_uncommitted) is not None:
-                why = "it was lost with uncommitted records; close this consumer, and make another"
-                raise _not_owned_error([dropped], why)
-            found = self._offsets_to_commit(None).items()
-            chosen = {pair: at for pair, at in found if self._progress.has_uncommitted_reads(pair)}
+            if (lost_partition := self._progress.partition_lost_uncommitted) is not None:
+                reason = (
+                    "it was lost with uncommitted records; close this consumer, and make another"
+                )
+                raise _not_owned_error([lost_partition], reason)
+            progress_offsets = self._offsets_to_commit(None).items()
+            offsets_to_commit = {
+                topic_partition: commit_entry
+                for topic_partition, commit_entry in progress_offsets
+                if self._progress.has_uncommitted_reads(topic_partition)
+            }
         else:
-            chosen = self._offsets_to_commit(offsets)
-        notes = [
-            self._progress.transaction_commit_callback(pair, at.offset)
-            for pair, at in chosen.items()
+            offsets_to_commit = self._offsets_to_commit(offsets)
+        commit_callbacks = [
+            self._progress.transaction_commit_callback(topic_partition, commit_entry.offset)
+            for topic_partition, commit_entry in offsets_to_commit.items()
         ]
         if (member := self.member) is None:
-            ids = await self._metadata.partition_ids(chosen)
+            ids = await self._metadata.partition_ids(offsets_to_commit)
         else:
-            ids = {pair: member.owned_by_name[pair].partition for pair in chosen}
+            ids = {
+                topic_partition: member.owned_by_name[topic_partition].partition
+                for topic_partition in offsets_to_commit
+            }
         requests: dict[int, StageOffsetsRequest] = {}
-        for pair, at in chosen.items():
-            epoch = member.owned_by_name[pair].epoch if member else 0
+        for topic_partition, commit_entry in offsets_to_commit.items():
+            epoch = member.owned_by_name[topic_partition].epoch if member else 0
             if epoch not in requests:
                 requests[epoch] = StageOffsetsRequest(
                     group=self._group,
@@ -226,32 +258,34 @@ class ConsumerCommitter:
                     member_epoch=epoch,
                 )
             requests[epoch].offsets.add(
-                topic_id=ids[pair][0], partition=pair.partition, **at._asdict()
+                topic_id=ids[topic_partition][0],
+                partition=topic_partition.partition,
+                **commit_entry._asdict(),
             )
-        return TransactionOffsets(list(requests.values()), notes)
+        return TransactionOffsets(list(requests.values()), commit_callbacks)
 
     # Automatic commits.
 
     async def keep(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit the start offsets of partitions, and wait for the answer, ignoring errors."""
-        chosen = {
-            pair: OffsetAndMetadata(offset)
-            for pair, offset in offsets.items()
-            if self._partition_id_of(pair) is not None
+        offsets_to_commit = {
+            topic_partition: OffsetAndMetadata(offset)
+            for topic_partition, offset in offsets.items()
+            if self._partition_id_of(topic_partition) is not None
         }
-        if not chosen:
+        if not offsets_to_commit:
             return  # The partitions were revoked meanwhile.
-        report = self._outcome_callback(chosen, None)
-        answered = asyncio.Event()
+        report = self._outcome_callback(offsets_to_commit, None)
+        answered_event = asyncio.Event()
 
         def on_outcome(error: ClientError | None) -> None:
             report(error)
-            answered.set()
+            answered_event.set()
 
         try:
-            self._enqueue(chosen, on_outcome, merges=True, by_application=False)
+            self._enqueue(offsets_to_commit, on_outcome, merges=True, by_application=False)
             async with asyncio.timeout(self._metadata.policy.total_timeout_ms / 1_000):
-                await answered.wait()
+                await answered_event.wait()
         except (ClientError, TimeoutError):
             pass  # Read them anyway. The next commit covers them.
 
@@ -267,10 +301,16 @@ class ConsumerCommitter:
         offsets = self._progress.unsent_offsets(pairs)
         if not offsets:
             return
-        chosen = {pair: OffsetAndMetadata(offset) for pair, offset in offsets.items()}
+        offsets_to_commit = {
+            topic_partition: OffsetAndMetadata(offset)
+            for topic_partition, offset in offsets.items()
+        }
         try:
             self._enqueue(
-                chosen, self._outcome_callback(chosen, None), merges=True, by_application=False
+                offsets_to_commit,
+                self._outcome_callback(offsets_to_commit, None),
+                merges=True,
+                by_application=False,
             )
         except ClientError:
             return  # Too many commits are pending. The next round has newer offsets.
@@ -280,9 +320,9 @@ class ConsumerCommitter:
 
         Then wait until none of their commits is pending, or until `until_ms`.
         """
-        left_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
+        remaining_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
         try:
-            async with asyncio.timeout(left_s):
+            async with asyncio.timeout(remaining_s):
                 await self.wait_for_pending_commits(pairs)
                 while True:
                     self._refused_partitions.clear()
@@ -292,13 +332,21 @@ class ConsumerCommitter:
                     if self._refused_partitions.keys().isdisjoint(pairs):
                         break
                     # Retry without the lost partitions, so that the others are committed.
-                    pairs = [pair for pair in pairs if pair not in self._refused_partitions]
+                    pairs = [
+                        topic_partition
+                        for topic_partition in pairs
+                        if topic_partition not in self._refused_partitions
+                    ]
         except TimeoutError:
             pass  # The next owner reads the uncommitted records again.
 
     async def wait_for_pending_commits(self, pairs: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
-        ids = [key for pair in pairs if (key := self._partition_id_of(pair)) is not None]
+        ids = [
+            partition_id
+            for topic_partition in pairs
+            if (partition_id := self._partition_id_of(topic_partition)) is not None
+        ]
         while self._commits.has_pending_for(ids):
             self._commit_answered.clear()
             await self._commit_answered.wait()
@@ -316,11 +364,11 @@ class ConsumerCommitter:
             self._tasks.start(self._send_commits_as_non_member())
 
     async def _fetch_start_positions(
-        self, pairs: Sequence[TopicPartition]
+        self, partitions: Sequence[TopicPartition]
     ) -> dict[TopicPartition, GroupStart]:
         """Wait for these partitions' pending commits, and then fetch where the group resumes them."""
-        await self.wait_for_pending_commits(pairs)
-        return await self._offsets_client.fetch_start_positions(pairs)
+        await self.wait_for_pending_commits(partitions)
+        return await self._offsets_client.fetch_start_positions(partitions)
 
     async def _send_commits_as_non_member(self) -> None:
         """Send the queued commits of a consumer that is not a group member, until cancelled."""
@@ -351,58 +399,66 @@ class ConsumerCommitter:
 
         Usually there is only one epoch. Partitions that are being revoked keep an older one.
         """
-        by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
-        for pair in offsets:
-            key = self._partition_id_of(pair)
-            if key is None:
+        partitions_by_epoch: dict[int, dict[PartitionId, TopicPartition]] = {}
+        for topic_partition in offsets:
+            partition_id = self._partition_id_of(topic_partition)
+            if partition_id is None:
                 raise TopicUnknown(
-                    f"topic {pair.topic} is not known; commit after reading it, or wait with"
+                    f"topic {topic_partition.topic} is not known; commit after reading it, or wait with"
                     " `commit`",
                     reason=Reason.UNKNOWN_TOPIC.name,
                 )
-            epoch = 0 if self.member is None else self.member.owned_by_name[pair].epoch
-            by_epoch.setdefault(epoch, {})[key] = pair
-        left = len(by_epoch)
-        first = None
-        sent: dict[TopicPartition, SentOffset | None] = {}
+            epoch = 0 if self.member is None else self.member.owned_by_name[topic_partition].epoch
+            partitions_by_epoch.setdefault(epoch, {})[partition_id] = topic_partition
+        pending_commit_count = len(partitions_by_epoch)
+        first_error = None
+        sent_offsets: dict[TopicPartition, SentOffset | None] = {}
 
         def on_epoch_outcome(error: ClientError | None, pairs: list[TopicPartition]) -> None:
-            nonlocal left, first
-            for pair in pairs:
-                maybe = error is not None and error.indefinite
-                self._progress.on_commit_ended(pair, sent[pair], stored=error is None, maybe=maybe)
-            left -= 1
-            first = first or error
-            if not left:
-                on_outcome(first)
+            nonlocal pending_commit_count, first_error
+            for topic_partition in pairs:
+                is_indefinite = error is not None and error.indefinite
+                self._progress.on_commit_ended(
+                    topic_partition,
+                    sent_offsets[topic_partition],
+                    stored=error is None,
+                    maybe=is_indefinite,
+                )
+            pending_commit_count -= 1
+            first_error = first_error or error
+            if not pending_commit_count:
+                on_outcome(first_error)
             self._commit_answered.set()
 
         if self.member is None:
             self.switch_to_non_member()
-        added: list[PendingCommit] = []
-        for epoch, names in by_epoch.items():
-            pairs = list(names.values())
-            added.append(
+        queued_commits: list[PendingCommit] = []
+        for epoch, partitions_by_id in partitions_by_epoch.items():
+            epoch_partitions = list(partitions_by_id.values())
+            queued_commits.append(
                 self._commits.add(
                     epoch,
-                    {key: offsets[pair] for key, pair in names.items()},
-                    names,
-                    partial(on_epoch_outcome, pairs=pairs),
+                    {
+                        partition_id: offsets[topic_partition]
+                        for partition_id, topic_partition in partitions_by_id.items()
+                    },
+                    partitions_by_id,
+                    partial(on_epoch_outcome, pairs=epoch_partitions),
                     merges=merges,
                 )
             )
-            for pair in pairs:
-                sent[pair] = self._progress.on_commit_sent(
-                    pair, offsets[pair].offset, by_application=by_application
+            for topic_partition in epoch_partitions:
+                sent_offsets[topic_partition] = self._progress.on_commit_sent(
+                    topic_partition, offsets[topic_partition].offset, by_application=by_application
                 )
-        return added
+        return queued_commits
 
     def _outcome_callback(
-        self, chosen: dict[TopicPartition, OffsetAndMetadata], on_commit: OnCommit | None
+        self, offsets_to_commit: dict[TopicPartition, OffsetAndMetadata], on_commit: OnCommit | None
     ) -> OnOutcome:
         def on_outcome(error: ClientError | None) -> None:
             if on_commit is not None:
-                call_and_log_errors(on_commit, error, chosen)
+                call_and_log_errors(on_commit, error, offsets_to_commit)
             elif error is not None:
                 if isinstance(error, CommitRefused):
                     self._refused_partitions.update(dict.fromkeys(error.partitions))
@@ -422,19 +478,22 @@ class ConsumerCommitter:
             else list(self.member.owned_by_name)
         )
 
-    def _partition_id_of(self, pair: TopicPartition) -> PartitionId | None:
+    def _partition_id_of(self, topic_partition: TopicPartition) -> PartitionId | None:
         if self.member is not None:
-            hold = self.member.owned_by_name.get(pair)
-            return None if hold is None else hold.partition
-        topic = self._metadata.known_topic(pair.topic)
-        return None if topic is None else (topic.topic_id, pair.partition)
+            owned_partition = self.member.owned_by_name.get(topic_partition)
+            return None if owned_partition is None else owned_partition.partition
+        topic = self._metadata.known_topic(topic_partition.topic)
+        return None if topic is None else (topic.topic_id, topic_partition.partition)
 
 
-def _not_owned_error(pairs: Sequence[TopicPartition], why: str) -> CommitRefused:
-    named = ", ".join(f"{pair.topic}/{pair.partition}" for pair in pairs[:10])
+def _not_owned_error(partitions: Sequence[TopicPartition], reason: str) -> CommitRefused:
+    partition_names = ", ".join(
+        f"{topic_partition.topic}/{topic_partition.partition}"
+        for topic_partition in partitions[:10]
+    )
     return CommitRefused(
-        f"nothing was committed, because of {named}: {why}",
+        f"nothing was committed, because of {partition_names}: {reason}",
         reason=Reason.STALE_MEMBER_EPOCH.name,
         code=Reason.STALE_MEMBER_EPOCH.info.code,
-        partitions=pairs,
+        partitions=partitions,
     )

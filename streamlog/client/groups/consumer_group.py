@@ -169,8 +169,8 @@ class ConsumerGroup:
             self._commits.close()
             self.committer.timeouts.close()
             # No read is left that could raise the errors of the last callbacks.
-            for raised in self._rebalancer.callback_errors:
-                LOG.error("callback_failed", exc_info=raised)
+            for callback_error in self._rebalancer.callback_errors:
+                LOG.error("callback_failed", exc_info=callback_error)
 
     async def _release_partitions_and_leave(self, *, leave: bool) -> None:
         if self.is_member:
@@ -178,8 +178,10 @@ class ConsumerGroup:
         if (self.is_member or self.committer.is_standalone) and self._may_return_records():
             until_ms = self._clock.monotonic_ms() + CLOSE_TIMEOUT_MS
             # A non-member may commit partitions that it does not read.
-            pairs = dict.fromkeys([*self.committer.partitions, *self._commits.pending_partitions])
-            await self.committer.flush_commits(list(pairs), until_ms)
+            partitions = dict.fromkeys(
+                [*self.committer.partitions, *self._commits.pending_partitions]
+            )
+            await self.committer.flush_commits(list(partitions), until_ms)
         if self.is_member and leave:
             await self._stream.leave(CLOSE_TIMEOUT_MS)
 
@@ -231,10 +233,10 @@ class ConsumerGroup:
             raise self._rebalancer.callback_errors.pop(0)
         if self._rebalancer.failure is not None:
             raise self._rebalancer.failure
-        unreached = self._rebalancer.unreachable_error
+        unreachable_error = self._rebalancer.unreachable_error
         self._rebalancer.unreachable_error = None
-        if unreached is not None:
-            raise unreached
+        if unreachable_error is not None:
+            raise unreachable_error
         if self.is_member and self._start_resolver.unresolved_partitions:
             self._start_resolver.start_lookup_needed.set()
 
@@ -246,8 +248,8 @@ class ConsumerGroup:
 
     def take_back(self, record: ConsumerRecord) -> None:
         """Seek back to a record that was taken from an iterator but not processed, to read it again."""
-        pair = TopicPartition(record.topic, record.partition)
-        state = self._fetcher.state_of(pair)
+        topic_partition = TopicPartition(record.topic, record.partition)
+        state = self._fetcher.state_of(topic_partition)
         if state is not None:
             self._fetcher.seek(state, record.offset)
 
@@ -259,20 +261,26 @@ class ConsumerGroup:
         """
         if self.committer.is_standalone:
             raise WrongUse("the consumer is not a group member: it only commits positions")
-        held = self._member.owned_by_id.values()
+        owned_partitions = self._member.owned_by_id.values()
         return MembershipView(
             self._member.member_id,
             self._member.epoch,
-            tuple(hold.topic_partition for hold in held if not hold.is_revoking),
+            tuple(
+                owned_partition.topic_partition
+                for owned_partition in owned_partitions
+                if not owned_partition.is_revoking
+            ),
             self._member.phase(self._clock.monotonic_ms()),
         )
 
     def _may_return_records(self) -> bool:
         return not self.is_member or not self._member.is_fenced(self._clock.monotonic_ms())
 
-    def _on_start_resolved(self, pair: TopicPartition, offset: int) -> None:
-        hold = self._member.owned_by_name.get(pair)
-        self.progress.start_partition(pair, offset, None if hold is None else hold.committed)
+    def _on_start_resolved(self, topic_partition: TopicPartition, offset: int) -> None:
+        owned_partition = self._member.owned_by_name.get(topic_partition)
+        self.progress.start_partition(
+            topic_partition, offset, None if owned_partition is None else owned_partition.committed
+        )
 
 
 def _random_member_id(random: ClientRandom) -> str:

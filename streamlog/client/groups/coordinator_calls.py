@@ -52,12 +52,12 @@ class CoordinatorRouter:
         return self._metadata.connections.to(address)
 
     async def _look_up_address(self, name: str) -> str:
-        found = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             FindCoordinatorRequest(group=name), FindCoordinatorResponse, idempotent=True
         )
-        if not found.leader_address:
+        if not response.leader_address:
             raise no_leader_error(f"no coordinator of group {name} is known now")
-        return found.leader_address
+        return response.leader_address
 
     def on_call_failed(self, group: str, error: ClientError) -> None:
         """Forget a group's cached coordinator after an error, or cache the successor that it names."""
@@ -109,14 +109,14 @@ class TransactionCoordinatorRouter(CoordinatorRouter):
     """Sends requests to a transactional id's coordinator, and finds it again when it moves."""
 
     async def _look_up_address(self, name: str) -> str:
-        found = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             FindTransactionCoordinatorRequest(transactional_id=name),
             FindTransactionCoordinatorResponse,
             idempotent=True,
         )
-        if not found.leader_address:
+        if not response.leader_address:
             raise no_leader_error(f"no coordinator of transactional id {name} is known now")
-        return found.leader_address
+        return response.leader_address
 
 
 def is_worth_retrying(error: ClientError) -> bool:

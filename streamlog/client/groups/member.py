@@ -158,8 +158,12 @@ class LocalMemberState:
         sent_ms = self._unanswered_heartbeats.get(sequence)
         if sent_ms is None:
             return
-        for earlier in [number for number in self._unanswered_heartbeats if number <= sequence]:
-            del self._unanswered_heartbeats[earlier]
+        for settled_sequence in [
+            pending_sequence
+            for pending_sequence in self._unanswered_heartbeats
+            if pending_sequence <= sequence
+        ]:
+            del self._unanswered_heartbeats[settled_sequence]
         self._renew_lease(sent_ms)
 
     def is_fenced(self, now_ms: float) -> bool:
@@ -190,35 +194,51 @@ class LocalMemberState:
             self._renew_lease(self._join_sent_ms)
         self.epoch = message.member_epoch
         self._assigned_count = len(message.assigned)
-        before = self.owned_by_id
+        previous_partitions = self.owned_by_id
         self.owned_by_id = {}
-        assigned: list[OwnedPartition] = []
+        assigned_partitions: list[OwnedPartition] = []
         for grant in message.assigned:
             if not grant.topic:
                 continue  # The topic is being deleted, so it has no name any more.
-            key = (grant.topic_id, grant.partition)
-            known = before.get(key)
-            if known is None or known.is_revoking or known.grant_epoch != grant.grant_epoch:
-                known = _to_owned_partition(grant, self.epoch)
-                assigned.append(known)
-            known.epoch = self.epoch
-            self.owned_by_id[key] = known
-        revoking: list[OwnedPartition] = []
-        given_up: list[PartitionId] = []
+            partition_id = (grant.topic_id, grant.partition)
+            owned_partition = previous_partitions.get(partition_id)
+            if (
+                owned_partition is None
+                or owned_partition.is_revoking
+                or owned_partition.grant_epoch != grant.grant_epoch
+            ):
+                owned_partition = _to_owned_partition(grant, self.epoch)
+                assigned_partitions.append(owned_partition)
+            owned_partition.epoch = self.epoch
+            self.owned_by_id[partition_id] = owned_partition
+        revoking_partitions: list[OwnedPartition] = []
+        given_up_ids: list[PartitionId] = []
         for partition in message.revoking:
-            key = (partition.topic_id, partition.partition)
-            known = before.get(key)
-            if known is None:
-                given_up.append(key)
+            partition_id = (partition.topic_id, partition.partition)
+            owned_partition = previous_partitions.get(partition_id)
+            if owned_partition is None:
+                given_up_ids.append(partition_id)
                 continue
-            self.owned_by_id[key] = known
-            if not known.is_revoking:
-                known.is_revoking = True
-                known.revoked_at_ms = now_ms
-                revoking.append(known)
-        self.owned_by_name = {hold.topic_partition: hold for hold in self.owned_by_id.values()}
-        lost = [hold for key, hold in before.items() if self.owned_by_id.get(key) is not hold]
-        return AssignmentChange(tuple(lost), tuple(revoking), tuple(assigned), tuple(given_up))
+            self.owned_by_id[partition_id] = owned_partition
+            if not owned_partition.is_revoking:
+                owned_partition.is_revoking = True
+                owned_partition.revoked_at_ms = now_ms
+                revoking_partitions.append(owned_partition)
+        self.owned_by_name = {
+            owned_partition.topic_partition: owned_partition
+            for owned_partition in self.owned_by_id.values()
+        }
+        lost_partitions = [
+            owned_partition
+            for partition_id, owned_partition in previous_partitions.items()
+            if self.owned_by_id.get(partition_id) is not owned_partition
+        ]
+        return AssignmentChange(
+            tuple(lost_partitions),
+            tuple(revoking_partitions),
+            tuple(assigned_partitions),
+            tuple(given_up_ids),
+        )
 
     def has(self, hold: OwnedPartition) -> bool:
         """Return whether the member has owned this partition without a break since it got `hold`."""
@@ -226,16 +246,19 @@ class LocalMemberState:
 
     def give_up(self, holds: Iterable[OwnedPartition]) -> list[PartitionId]:
         """Stop owning these partitions, and return their ids to acknowledge to the coordinator."""
-        released: list[PartitionId] = []
-        for hold in holds:
-            if self.has(hold):
-                del self.owned_by_id[hold.partition], self.owned_by_name[hold.topic_partition]
-                released.append(hold.partition)
-        return released
+        released_ids: list[PartitionId] = []
+        for owned_partition in holds:
+            if self.has(owned_partition):
+                del (
+                    self.owned_by_id[owned_partition.partition],
+                    self.owned_by_name[owned_partition.topic_partition],
+                )
+                released_ids.append(owned_partition.partition)
+        return released_ids
 
     def reset_membership(self) -> AssignmentChange:
         """Lose all partitions, and take a new member id for the next join."""
-        lost = tuple(self.owned_by_id.values())
+        lost_partitions = tuple(self.owned_by_id.values())
         self.owned_by_id = {}
         self.owned_by_name.clear()
         self.member_id = self.new_member_id()
@@ -244,7 +267,7 @@ class LocalMemberState:
         self._assigned_count, self._confirmed_ms = 0, float("-inf")
         self._unanswered_heartbeats.clear()
         self.lease.until_s = 0.0
-        return AssignmentChange(lost)
+        return AssignmentChange(lost_partitions)
 
     def revocation_deadline_ms(self, hold: OwnedPartition, margins: float) -> float:
         """Return the time by which a revoked partition must be given up, moved earlier for safety.

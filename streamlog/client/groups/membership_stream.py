@@ -129,12 +129,12 @@ class MembershipStream:
         """
         if self._pending_subscription is not None:
             await asyncio.wait([self._pending_subscription[1]])
-        taken = asyncio.get_running_loop().create_future()
-        self._pending_subscription = subscription, taken
+        acceptance_future = asyncio.get_running_loop().create_future()
+        self._pending_subscription = subscription, acceptance_future
         if self._call is not None:
             self._call.subscription_sequence = None
         self._sender_wakeup.set()
-        await taken
+        await acceptance_future
 
     async def leave(self, timeout_ms: float) -> bool:
         """Leave the consumer group, waiting for a new coordinator if necessary.
@@ -188,15 +188,17 @@ class MembershipStream:
         except ClientError as error:
             return error
         self._tasks.start(self._send_loop(call))
-        take = partial(self._on_response, call)
-        why = await receive_until_closed(call.stream, call.connection, pb.MemberResponse, take)
+        on_response = partial(self._on_response, call)
+        end_error = await receive_until_closed(
+            call.stream, call.connection, pb.MemberResponse, on_response
+        )
         call.has_ended = True
         self._call = None
         self._sender_wakeup.set()
         call.stream.cancel()
-        if isinstance(why, ConnectionLost):
+        if isinstance(end_error, ConnectionLost):
             call.connection.forget_handshake()
-        return why
+        return end_error
 
     async def _open_and_join(self) -> _MembershipCall:
         """Open a stream to the coordinator, and send the join. Raises ClientError."""
@@ -261,9 +263,9 @@ class MembershipStream:
                 pass  # Ignore a kind of message that only newer nodes know.
 
     def _on_assignment(self, call: _MembershipCall, assignment: pb.MemberAssignment) -> None:
-        first = not self._member.is_joined
+        is_first_assignment = not self._member.is_joined
         change = self._member.apply_assignment(assignment, self._clock.monotonic_ms())
-        if first:
+        if is_first_assignment:
             self._was_member = True
             self._rebalancer.unreachable_error = None
             self._joined.set()
@@ -282,12 +284,12 @@ class MembershipStream:
 
     def _on_subscription_accepted(self) -> None:
         if self._pending_subscription is not None:
-            (self._subscription, taken), self._pending_subscription = (
+            (self._subscription, acceptance_future), self._pending_subscription = (
                 self._pending_subscription,
                 None,
             )
-            if not taken.done():
-                taken.set_result(None)
+            if not acceptance_future.done():
+                acceptance_future.set_result(None)
 
     def _fail_pending_subscription(self, error: ClientError) -> bool:
         """Make a waiting `subscribe` call raise `error`, and return whether there was such a call.
@@ -296,9 +298,9 @@ class MembershipStream:
         """
         if self._pending_subscription is None:
             return False
-        (_, taken), self._pending_subscription = self._pending_subscription, None
-        if not taken.done():
-            taken.set_exception(error)
+        (_, acceptance_future), self._pending_subscription = self._pending_subscription, None
+        if not acceptance_future.done():
+            acceptance_future.set_exception(error)
         return True
 
     def _on_commit_response(self, call: _MembershipCall, answer: pb.MemberCommitAnswer) -> None:
@@ -326,22 +328,24 @@ class MembershipStream:
         A topic that the member already read is always awaited, because it may be recreated while
         the member is away. A new topic is awaited only with `wait_for_topics`.
         """
-        missing = error.metadata.get("topic", "").strip("'")
-        wanted = None if self._pending_subscription is None else self._pending_subscription[0]
-        subscription = wanted or self._subscription
-        by_request = self._options.wait_for_topics
+        missing_topic = error.metadata.get("topic", "").strip("'")
+        pending_subscription = (
+            None if self._pending_subscription is None else self._pending_subscription[0]
+        )
+        subscription = pending_subscription or self._subscription
+        should_wait_for_topics = self._options.wait_for_topics
         if (
             error.reason != Reason.UNKNOWN_TOPIC.name
-            or missing not in subscription.topics
-            or not (by_request or (wanted is None and self._was_member))
+            or missing_topic not in subscription.topics
+            or not (should_wait_for_topics or (pending_subscription is None and self._was_member))
         ):
             return False
-        LOG.warning("topic_awaited", extra={"group": self._options.group, "topic": missing})
+        LOG.warning("topic_awaited", extra={"group": self._options.group, "topic": missing_topic})
         if self._pending_subscription is None:
-            self._subscription = subscription.with_topic_as_pattern(missing)
+            self._subscription = subscription.with_topic_as_pattern(missing_topic)
         else:
             self._pending_subscription = (
-                subscription.with_topic_as_pattern(missing),
+                subscription.with_topic_as_pattern(missing_topic),
                 self._pending_subscription[1],
             )
         return True
@@ -352,7 +356,7 @@ class MembershipStream:
         Return the milliseconds to wait before joining again, or None to give up.
         """
         now_ms = self._clock.monotonic_ms()
-        joined = self._member.is_joined
+        was_joined = self._member.is_joined
         self._member.is_joined = False
         if error.reason in MEMBERSHIP_LOST_REASONS:
             self._on_membership_lost(error)
@@ -363,12 +367,12 @@ class MembershipStream:
             return self._on_join_refused(error)
         self._calls.on_call_failed(self._options.group, error)
         self._refused_since_ms = None
-        if joined or self._unreachable_since_ms is None:
+        if was_joined or self._unreachable_since_ms is None:
             self._unreachable_since_ms = now_ms
         if now_ms - self._unreachable_since_ms >= self._policy.total_timeout_ms:
             self._unreachable_since_ms = now_ms
             self._rebalancer.unreachable(error)
-        if joined and error.reason == Reason.NOT_LEADER.name:
+        if was_joined and error.reason == Reason.NOT_LEADER.name:
             return 0.0  # The error named the new coordinator.
         return max(self._backoff.next_delay_ms(), error.retry_after_ms)
 
@@ -391,9 +395,9 @@ class MembershipStream:
         The join is retried for one session timeout. A predecessor that has just died expires within
         that time, and a member that outlasts it is alive.
         """
-        first = self._refused_since_ms is None
+        is_first_refusal = self._refused_since_ms is None
         refused_ms = self._join_refused_for_ms()
-        if first:
+        if is_first_refusal:
             LOG.warning(
                 "group_instance_in_use",
                 extra={"group": self._options.group, "instance_id": self._options.instance_id},
@@ -471,13 +475,15 @@ class MembershipStream:
             call.stream.cancel()
             return
         self._sender_wakeup.set()
-        due_ms = (
+        due_times_ms = (
             call.next_heartbeat_ms,
             self._commit_retry_at_ms,
             now_ms + self._member.heartbeat_interval_ms,
         )
         # A timer that fires a little early must not make this spin.
-        wait_ms = max(min(at for at in due_ms if at > now_ms) - now_ms, 1.0)
+        wait_ms = max(
+            min(due_at_ms for due_at_ms in due_times_ms if due_at_ms > now_ms) - now_ms, 1.0
+        )
         call.timer = asyncio.get_running_loop().call_later(
             wait_ms / 1_000, self._check_timers, call
         )
@@ -485,21 +491,21 @@ class MembershipStream:
     def _due_requests(self, call: _MembershipCall, now_ms: float) -> list[pb.MemberRequest]:
         """Return the requests that are due for the coordinator, such as a heartbeat, in sending order."""
         member = self._member
-        due = []
+        requests = []
         if not member.is_joined:
             if now_ms >= call.next_heartbeat_ms:  # The join has yet to be answered.
                 call.next_heartbeat_ms = now_ms + member.heartbeat_interval_ms
             return []
         if self._pending_subscription is not None and call.subscription_sequence is None:
-            due.append(self._join_request(self._pending_subscription[0]))
-            due.append(self._heartbeat_request(call, now_ms))
-            call.subscription_sequence = due[-1].heartbeat.sequence
+            requests.append(self._join_request(self._pending_subscription[0]))
+            requests.append(self._heartbeat_request(call, now_ms))
+            call.subscription_sequence = requests[-1].heartbeat.sequence
         elif now_ms >= call.next_heartbeat_ms:
-            due.append(self._heartbeat_request(call, now_ms))
+            requests.append(self._heartbeat_request(call, now_ms))
         if now_ms >= self._commit_retry_at_ms and not member.is_fenced(now_ms):
             commit = self._commits.next()
             if commit is not None:
-                due.append(
+                requests.append(
                     pb.MemberRequest(
                         commit=pb.MemberCommit(
                             sequence=commit.sequence,
@@ -509,23 +515,23 @@ class MembershipStream:
                     )
                 )
         if member.unacknowledged_releases:
-            revoked = member.unacknowledged_releases
+            released_ids = member.unacknowledged_releases
             member.unacknowledged_releases = {}
-            due.append(
+            requests.append(
                 pb.MemberRequest(
                     acknowledge=pb.MemberAcknowledge(
                         member_epoch=member.epoch,
                         revoked=[
-                            pb.GroupPartition(topic_id=topic_id, partition=number)
-                            for topic_id, number in revoked
+                            pb.GroupPartition(topic_id=topic_id, partition=partition)
+                            for topic_id, partition in released_ids
                         ],
                     )
                 )
             )
         if self._leaving and not call.leave_sent:
             call.leave_sent = True
-            due.append(pb.MemberRequest(leave=pb.MemberLeave()))
-        return due
+            requests.append(pb.MemberRequest(leave=pb.MemberLeave()))
+        return requests
 
     def _heartbeat_request(self, call: _MembershipCall, now_ms: float) -> pb.MemberRequest:
         call.next_heartbeat_ms = now_ms + self._member.heartbeat_interval_ms

@@ -76,10 +76,13 @@ class MemberSubscription:
 
         A coordinator refuses names that do not exist, but assigns a matching topic once it does.
         """
-        rest = tuple(name for name in self.topics if name != topic)
-        known = self.pattern.removeprefix("^").removesuffix("$")
-        pattern = topic.replace(".", r"\.")
-        return MemberSubscription(rest, f"{known}|{pattern}" if known else pattern)
+        other_topics = tuple(name for name in self.topics if name != topic)
+        existing_pattern = self.pattern.removeprefix("^").removesuffix("$")
+        topic_pattern = topic.replace(".", r"\.")
+        return MemberSubscription(
+            other_topics,
+            f"{existing_pattern}|{topic_pattern}" if existing_pattern else topic_pattern,
+        )
 
 
 def checked_subscription(topics: Sequence[str] | None, pattern: str) -> MemberSubscription:
@@ -110,8 +113,11 @@ class GroupOptions:
         check_text(group=self.group, instance_id=self.instance_id, assignor=self.assignor)
         if not self.group:
             raise ValueError("group is empty; name one, or leave it out to read by assignment")
-        for name, high in (("session_timeout_ms", 1_800_000), ("rebalance_timeout_ms", 3_600_000)):
-            timeout_ms = checked_int(name, getattr(self, name), 1_000, high, zero=True)
+        for name, timeout_ms_max in (
+            ("session_timeout_ms", 1_800_000),
+            ("rebalance_timeout_ms", 3_600_000),
+        ):
+            timeout_ms = checked_int(name, getattr(self, name), 1_000, timeout_ms_max, zero=True)
             object.__setattr__(self, name, timeout_ms)
         check_range("auto_commit_ms", self.auto_commit_ms, 1, AUTO_COMMIT_MS_MAX, none=True)
         check_functions(

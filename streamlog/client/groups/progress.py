@@ -149,13 +149,13 @@ class ConsumerProgress:
             self._lost_while_processing[pair] = None
         if self.has_uncommitted_reads(pair):
             self.partition_lost_uncommitted = pair
-        for kept in (
+        for partition_map in (
             self._by_partition,
             self._partitions_in_process,
             self._repositioned_partitions,
             self._reads_awaiting_transaction,
         ):
-            kept.pop(pair, None)
+            partition_map.pop(pair, None)
         if pair in self._read_partitions:
             del self._read_partitions[pair]
             if len(self._partitions_read_before_loss) >= READ_BEFORE_LOSS_MAX:
@@ -177,27 +177,27 @@ class ConsumerProgress:
         Nothing is marked if another task read the records and is still running. A partition is also left
         alone if the application has committed an offset for it since the last read.
         """
-        asking = self._reading_task
-        if asking is None or asking.done() or asking is asyncio.current_task():
+        reading_task = self._reading_task
+        if reading_task is None or reading_task.done() or reading_task is asyncio.current_task():
             self._mark_processed(
                 [
-                    pair
-                    for pair in self._partitions_in_process
-                    if not self._is_committed_since_last_read(pair)
+                    topic_partition
+                    for topic_partition in self._partitions_in_process
+                    if not self._is_committed_since_last_read(topic_partition)
                 ]
             )
 
-    def _mark_processed(self, pairs: Iterable[TopicPartition]) -> None:
-        for pair in pairs:
-            position = self._source.position_of(pair)
-            run = self._by_partition.get(pair)
-            if position is None or run is None:
+    def _mark_processed(self, partitions: Iterable[TopicPartition]) -> None:
+        for topic_partition in partitions:
+            position = self._source.position_of(topic_partition)
+            progress = self._by_partition.get(topic_partition)
+            if position is None or progress is None:
                 continue
-            if pair in self._repositioned_partitions:
-                self._by_partition[pair] = _ProgressSinceSeek(position)
+            if topic_partition in self._repositioned_partitions:
+                self._by_partition[topic_partition] = _ProgressSinceSeek(position)
             else:
-                run.done_offset = position
-                run.finish_count = run.finish_count + 1
+                progress.done_offset = position
+                progress.finish_count = progress.finish_count + 1
         self._partitions_in_process.clear()
         self._repositioned_partitions.clear()
 
@@ -210,9 +210,9 @@ class ConsumerProgress:
 
         The counter grows if the application has read records since the last call, or is waiting for some.
         """
-        seen = (self._read_count, self._source.left_to_iterate)
-        if seen != self._last_activity or self._waiting_readers:
-            self._last_activity = seen
+        current_activity = (self._read_count, self._source.left_to_iterate)
+        if current_activity != self._last_activity or self._waiting_readers:
+            self._last_activity = current_activity
             self._activity_count += 1
         return self._activity_count
 
@@ -239,15 +239,19 @@ class ConsumerProgress:
         Return {} if they span several partitions, because it is then unknown which partition the
         application is working on.
         """
-        found = {
-            pair: range(done, handed)
-            for pair in self._partitions_in_process
-            if pair not in self._repositioned_partitions
-            and (done := self.processed_offset(pair)) is not None
-            and (handed := self.returned_offset(pair)) is not None
-            and done < handed
+        unfinished_ranges = {
+            topic_partition: range(processed_offset, returned_offset)
+            for topic_partition in self._partitions_in_process
+            if topic_partition not in self._repositioned_partitions
+            and (processed_offset := self.processed_offset(topic_partition)) is not None
+            and (returned_offset := self.returned_offset(topic_partition)) is not None
+            and processed_offset < returned_offset
         }
-        return found if len(found) == 1 and not self._lost_while_processing else {}
+        return (
+            unfinished_ranges
+            if len(unfinished_ranges) == 1 and not self._lost_while_processing
+            else {}
+        )
 
     @property
     def partitions_lost_while_processing(self) -> list[TopicPartition]:
@@ -282,12 +286,16 @@ class ConsumerProgress:
             else run.done_offset
         )
 
-    def _is_committed_since_last_read(self, pair: TopicPartition) -> bool:
+    def _is_committed_since_last_read(self, topic_partition: TopicPartition) -> bool:
         """Return whether the application has itself committed this partition, and not read it since."""
-        run = self._by_partition.get(pair)
-        if run is None or run.declared_position is None or pair in self._repositioned_partitions:
+        progress = self._by_partition.get(topic_partition)
+        if (
+            progress is None
+            or progress.declared_position is None
+            or topic_partition in self._repositioned_partitions
+        ):
             return False
-        return run.declared_position == self._source.position_of(pair)
+        return progress.declared_position == self._source.position_of(topic_partition)
 
     # Commits.
 
@@ -316,27 +324,33 @@ class ConsumerProgress:
         With `handed`, an offset covers all records that were returned to the application. Otherwise it
         covers only the processed records, and is included only if it is beyond the committed offset.
         """
-        found: dict[TopicPartition, int] = {}
-        for pair in pairs:
-            offset = self.returned_offset(pair) if handed else self.processed_offset(pair)
+        offsets: dict[TopicPartition, int] = {}
+        for topic_partition in pairs:
+            offset = (
+                self.returned_offset(topic_partition)
+                if handed
+                else self.processed_offset(topic_partition)
+            )
             if offset is None:
                 continue
-            run = self._by_partition[pair]
+            progress = self._by_partition[topic_partition]
             if handed:
-                is_news = offset != run.committed or run.commits_in_flight > 0
+                should_commit = offset != progress.committed or progress.commits_in_flight > 0
             else:
-                is_news = offset > run.committed and offset >= run.pending_offset_max
-            if is_news:
-                found[pair] = offset
-        return found
+                should_commit = (
+                    offset > progress.committed and offset >= progress.pending_offset_max
+                )
+            if should_commit:
+                offsets[topic_partition] = offset
+        return offsets
 
     def unsent_offsets(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return each partition's processed offset, unless a stored or pending commit covers it."""
-        found = self.uncommitted_offsets(pairs, handed=False)
+        uncommitted_offsets = self.uncommitted_offsets(pairs, handed=False)
         return {
-            pair: at
-            for pair, at in found.items()
-            if at > self._by_partition[pair].pending_offset_max
+            topic_partition: offset
+            for topic_partition, offset in uncommitted_offsets.items()
+            if offset > self._by_partition[topic_partition].pending_offset_max
         }
 
     def on_commit_sent(
@@ -361,24 +375,33 @@ class ConsumerProgress:
         """
         if sent is None:
             return
-        run = sent.run
-        handed = sent.returned_offset
-        run.commits_in_flight -= 1
-        if not run.commits_in_flight:
-            run.pending_offset_max = NO_OFFSET
-        if maybe and handed is not None:
+        progress = sent.run
+        returned_offset = sent.returned_offset
+        progress.commits_in_flight -= 1
+        if not progress.commits_in_flight:
+            progress.pending_offset_max = NO_OFFSET
+        if maybe and returned_offset is not None:
             # The commit may have been stored. Block automatic commits below it, but allow one that
             # covers the records returned so far.
-            run.pending_offset_max = max(run.pending_offset_max, min(sent.offset, handed) - 1)
+            progress.pending_offset_max = max(
+                progress.pending_offset_max, min(sent.offset, returned_offset) - 1
+            )
         if not stored:
             return
-        run.committed = sent.offset
-        if not sent.by_application or handed is None or self._by_partition.get(pair) is not run:
+        progress.committed = sent.offset
+        if (
+            not sent.by_application
+            or returned_offset is None
+            or self._by_partition.get(pair) is not progress
+        ):
             return
-        if (run.finish_count, self.returned_offset(pair)) != (sent.finish_count, handed):
+        if (progress.finish_count, self.returned_offset(pair)) != (
+            sent.finish_count,
+            returned_offset,
+        ):
             return  # The application has read on meanwhile.
-        run.done_offset = min(sent.offset, handed)
-        run.declared_position = handed
+        progress.done_offset = min(sent.offset, returned_offset)
+        progress.declared_position = returned_offset
         self._repositioned_partitions.pop(pair, None)
         if pair in self._partitions_in_process:
             self.records_finished.set()

@@ -135,14 +135,18 @@ class Rebalancer:
         self._source.end_iteration()
         self._start_resolver.fetcher.wake()
 
-    def _report_lost(self, holds: Sequence[OwnedPartition]) -> None:
+    def _report_lost(self, owned_partitions: Sequence[OwnedPartition]) -> None:
         """Notify the listener of lost partitions at once, and queue the application's callback.
 
         A slow callback must not let the listener start work on a lost partition.
         """
-        self._pending_on_lost += [hold.topic_partition for hold in holds if hold.is_announced]
-        if self.listener is not None and holds:
-            self.listener.lost(_topic_partitions(holds))
+        self._pending_on_lost += [
+            owned_partition.topic_partition
+            for owned_partition in owned_partitions
+            if owned_partition.is_announced
+        ]
+        if self.listener is not None and owned_partitions:
+            self.listener.lost(_topic_partitions(owned_partitions))
 
     async def run(self) -> None:
         """Run the callbacks and revocations for each assignment change, until the consumer closes."""
@@ -150,8 +154,8 @@ class Rebalancer:
         while not self._closing:
             self._wake.clear()
             async with self._step_lock:
-                moved = not self._closing and await self._run_next_step()
-            if not moved and not self._closing:
+                has_run_step = not self._closing and await self._run_next_step()
+            if not has_run_step and not self._closing:
                 await self._wait_for_work()
 
     async def close(self) -> None:
@@ -162,15 +166,19 @@ class Rebalancer:
         self._wake.set()
         async with self._step_lock:
             await self._notify_lost()
-            holds = [hold for hold in self._member.owned_by_id.values() if hold.is_announced]
+            announced_partitions = [
+                owned_partition
+                for owned_partition in self._member.owned_by_id.values()
+                if owned_partition.is_announced
+            ]
             now_ms = self._clock.monotonic_ms()
-            for hold in holds:
-                self._stop_reading(hold)
+            for owned_partition in announced_partitions:
+                self._stop_reading(owned_partition)
             if self._member.is_fenced(now_ms):
-                self._report_lost(holds)
+                self._report_lost(announced_partitions)
                 await self._notify_lost()
-            elif holds:
-                await self._notify_revoked(_topic_partitions(holds), None)
+            elif announced_partitions:
+                await self._notify_revoked(_topic_partitions(announced_partitions), None)
 
     # The steps, which run one at a time.
 
@@ -185,16 +193,23 @@ class Rebalancer:
         if self._pending_on_assigned:
             await self._start_assigned_partitions()
             return True
-        ready = self._partitions_ready_to_revoke()
-        if ready:
-            await self._revoke(ready)
-        return bool(ready)
+        revocable_partitions = self._partitions_ready_to_revoke()
+        if revocable_partitions:
+            await self._revoke(revocable_partitions)
+        return bool(revocable_partitions)
 
     async def _wait_for_work(self) -> None:
         """Wait for a new assignment, for the application's progress, or for a revocation's deadline."""
-        waiting = [hold for hold in self._member.owned_by_id.values() if hold.is_revoking]
+        revoking_partitions = [
+            owned_partition
+            for owned_partition in self._member.owned_by_id.values()
+            if owned_partition.is_revoking
+        ]
         until_ms = min(
-            (self._member.revocation_deadline_ms(hold, IN_PROCESS_MARGINS) for hold in waiting),
+            (
+                self._member.revocation_deadline_ms(owned_partition, IN_PROCESS_MARGINS)
+                for owned_partition in revoking_partitions
+            ),
             default=None,
         )
         now_ms = self._clock.monotonic_ms()
@@ -206,32 +221,37 @@ class Rebalancer:
             pass
 
     async def _notify_lost(self) -> None:
-        lost = self._pending_on_lost
+        lost_partitions = self._pending_on_lost
         self._pending_on_lost = []
-        await self._run_callback(self._options.on_lost, lost)
+        await self._run_callback(self._options.on_lost, lost_partitions)
 
     async def _notify_revoked(
-        self, pairs: Sequence[TopicPartition], until_ms: float | None
+        self, partitions: Sequence[TopicPartition], until_ms: float | None
     ) -> None:
         if self.listener is not None:
-            await self._run_callback(self.listener.revoked, pairs, until_ms)
-        await self._run_callback(self._options.on_revoked, pairs, until_ms)
+            await self._run_callback(self.listener.revoked, partitions, until_ms)
+        await self._run_callback(self._options.on_revoked, partitions, until_ms)
 
     async def _start_assigned_partitions(self) -> None:
         """Call `on_assigned` for new partitions before reading them, so that the callback can seek."""
-        new = self._pending_on_assigned
+        new_partitions = self._pending_on_assigned
         self._pending_on_assigned = {}
-        holds = [hold for hold in new.values() if self._member.has(hold) and not hold.is_revoking]
-        for hold in holds:
-            hold.is_announced = True
+        owned_partitions = [
+            owned_partition
+            for owned_partition in new_partitions.values()
+            if self._member.has(owned_partition) and not owned_partition.is_revoking
+        ]
+        for owned_partition in owned_partitions:
+            owned_partition.is_announced = True
             self._start_resolver.add_paused_partition(
-                hold.topic_partition, "earliest" if hold.from_start else hold.committed
+                owned_partition.topic_partition,
+                "earliest" if owned_partition.from_start else owned_partition.committed,
             )
-        await self._run_callback(self._options.on_assigned, _topic_partitions(holds))
-        for hold in holds:
-            if self._member.has(hold) and not hold.is_revoking:
+        await self._run_callback(self._options.on_assigned, _topic_partitions(owned_partitions))
+        for owned_partition in owned_partitions:
+            if self._member.has(owned_partition) and not owned_partition.is_revoking:
                 try:
-                    self._start_resolver.release(hold.topic_partition)
+                    self._start_resolver.release(owned_partition.topic_partition)
                 except PositionUnknown as error:
                     self._report_error(error)
 
@@ -252,25 +272,39 @@ class Rebalancer:
             )
         ]
 
-    async def _revoke(self, holds: Sequence[OwnedPartition]) -> None:
-        announced = [hold for hold in holds if hold.is_announced]
-        if announced:
+    async def _revoke(self, owned_partitions: Sequence[OwnedPartition]) -> None:
+        announced_partitions = [
+            owned_partition for owned_partition in owned_partitions if owned_partition.is_announced
+        ]
+        if announced_partitions:
             await self._notify_revoked(
-                _topic_partitions(announced),
-                self._earliest_deadline_ms(announced, CALLBACK_MARGINS),
+                _topic_partitions(announced_partitions),
+                self._earliest_deadline_ms(announced_partitions, CALLBACK_MARGINS),
             )
-            left = [hold for hold in announced if self._member.has(hold)]
+            still_owned_partitions = [
+                owned_partition
+                for owned_partition in announced_partitions
+                if self._member.has(owned_partition)
+            ]
             await self._committer.flush_commits(
-                _topic_partitions(left), self._earliest_deadline_ms(announced, COMMIT_MARGINS)
+                _topic_partitions(still_owned_partitions),
+                self._earliest_deadline_ms(announced_partitions, COMMIT_MARGINS),
             )
-        for hold in holds:
-            if self._member.has(hold):
-                self._drop_partition(hold)
-        self._member.unacknowledged_releases.update(dict.fromkeys(self._member.give_up(holds)))
+        for owned_partition in owned_partitions:
+            if self._member.has(owned_partition):
+                self._drop_partition(owned_partition)
+        self._member.unacknowledged_releases.update(
+            dict.fromkeys(self._member.give_up(owned_partitions))
+        )
         self._commits.send_needed.set()
 
-    def _earliest_deadline_ms(self, holds: Iterable[OwnedPartition], margins: float) -> float:
-        return min(self._member.revocation_deadline_ms(hold, margins) for hold in holds)
+    def _earliest_deadline_ms(
+        self, owned_partitions: Iterable[OwnedPartition], margins: float
+    ) -> float:
+        return min(
+            self._member.revocation_deadline_ms(owned_partition, margins)
+            for owned_partition in owned_partitions
+        )
 
     # Positions.
 
@@ -292,18 +326,18 @@ class Rebalancer:
     async def _run_callback(
         self,
         callback: OnPartitions | None,
-        pairs: Sequence[TopicPartition],
+        partitions: Sequence[TopicPartition],
         until_ms: float | None = None,
     ) -> None:
-        if callback is None or not pairs:
+        if callback is None or not partitions:
             return
         self._committer.in_callback = True
         try:
-            result = callback(list(pairs))
+            result = callback(list(partitions))
             if inspect.isawaitable(result):
                 await self._await_with_deadline(result, until_ms)
-        except BaseException as raised:
-            error = as_application_error(raised)
+        except BaseException as raised_error:
+            error = as_application_error(raised_error)
             if error is None:
                 raise
             self._report_error(error)
@@ -325,5 +359,5 @@ class Rebalancer:
             ) from None
 
 
-def _topic_partitions(holds: Iterable[OwnedPartition]) -> list[TopicPartition]:
-    return [hold.topic_partition for hold in holds]
+def _topic_partitions(owned_partitions: Iterable[OwnedPartition]) -> list[TopicPartition]:
+    return [owned_partition.topic_partition for owned_partition in owned_partitions]

@@ -41,17 +41,17 @@ class SlowRecordTracker:
         `holder` is asked for its unfinished records. If it is no `UnfinishedRecordsSource`, the list is
         empty.
         """
-        now = holder.unfinished() if isinstance(holder, UnfinishedRecordsSource) else {}
-        before = self._previous_unfinished
-        self._previous_unfinished = now
-        lasting = (
+        current_ranges = holder.unfinished() if isinstance(holder, UnfinishedRecordsSource) else {}
+        previous_ranges = self._previous_unfinished
+        self._previous_unfinished = current_ranges
+        slow_ranges = (
             pb.HeldRecords(
-                topic_id=owned[pair].partition[0],
-                partition=pair.partition,
+                topic_id=owned[topic_partition].partition[0],
+                partition=topic_partition.partition,
                 start_offset=offsets.start,
                 end_offset=offsets.stop,
             )
-            for pair, offsets in now.items()
-            if before.get(pair) == offsets and pair in owned
+            for topic_partition, offsets in current_ranges.items()
+            if previous_ranges.get(topic_partition) == offsets and topic_partition in owned
         )
-        return list(islice(lasting, REPORTED_MAX))
+        return list(islice(slow_ranges, REPORTED_MAX))

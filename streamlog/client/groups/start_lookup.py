@@ -49,18 +49,20 @@ class MemberStartLookup:
 
     def _partitions_without_start(self) -> dict[str, dict[TopicPartition, int]]:
         """Return the partitions without a start offset, with their topic ids, grouped by topic."""
-        by_topic: dict[str, dict[TopicPartition, int]] = {}
-        for pair in self._start_resolver.unresolved_partitions:
-            hold = self._member.owned_by_name.get(pair)
-            if hold is not None:
-                by_topic.setdefault(pair.topic, {})[pair] = hold.partition[0]
-        return by_topic
+        partitions_by_topic: dict[str, dict[TopicPartition, int]] = {}
+        for topic_partition in self._start_resolver.unresolved_partitions:
+            owned_partition = self._member.owned_by_name.get(topic_partition)
+            if owned_partition is not None:
+                partitions_by_topic.setdefault(topic_partition.topic, {})[topic_partition] = (
+                    owned_partition.partition[0]
+                )
+        return partitions_by_topic
 
     async def _resolve_starts_of_topic(self, topic_ids: Mapping[TopicPartition, int]) -> None:
         name = next(iter(topic_ids)).topic
         try:
-            known = await self._metadata.topic(name)
-            if known.topic_id not in topic_ids.values():
+            cached_topic = await self._metadata.topic(name)
+            if cached_topic.topic_id not in topic_ids.values():
                 await self._metadata.refresh()  # The topic was recreated.
             await self._start_resolver.place(topic_ids)
         except ValueError:
@@ -69,6 +71,6 @@ class MemberStartLookup:
             pass  # The topic is too new, or it was deleted and the coordinator will revoke it.
         except ClientError as error:
             if not error.retriable:
-                for pair in topic_ids:
-                    self._start_resolver.hold(pair)
+                for topic_partition in topic_ids:
+                    self._start_resolver.hold(topic_partition)
                 self._start_resolver.fetcher.report_error(error)

@@ -283,17 +283,17 @@ class Worker:
 
     async def _run(self) -> None:
         self._consumer.listen(self)
-        reading = Tasks(self._fail)
-        reading.start(self._read_loop())
-        reading.start(self._commit_regularly())
+        background_tasks = Tasks(self._fail)
+        background_tasks.start(self._read_loop())
+        background_tasks.start(self._commit_regularly())
         try:
             await self._wait_until(lambda: self._is_stopping)
-            await reading.close()
+            await background_tasks.close()
             await self._wait_until(lambda: self._active_task_count == 0)
             await self._commit_and_rewind()
         except asyncio.CancelledError:
             self.stop()
-            await reading.close()
+            await background_tasks.close()
             await self._tasks.close()
             with suppress(TimeoutError):
                 async with asyncio.timeout(FINAL_COMMIT_TIMEOUT_S):
@@ -301,7 +301,7 @@ class Worker:
             raise
         finally:
             self._is_stopping = True
-            await reading.close()
+            await background_tasks.close()
             await self._tasks.close()
             self._consumer.listen(None)
         if self._failure is not None:
@@ -320,11 +320,17 @@ class Worker:
         Args:
             partitions: The partitions that the member must give up.
         """
-        shares = [self._partitions[pair] for pair in partitions if pair in self._partitions]
+        worker_partitions = [
+            self._partitions[topic_partition]
+            for topic_partition in partitions
+            if topic_partition in self._partitions
+        ]
         try:
-            self._stop_partitions(shares)
-            await self._wait_until(lambda: not any(share.running for share in shares))
-            offsets = _uncommitted_offsets(shares)
+            self._stop_partitions(worker_partitions)
+            await self._wait_until(
+                lambda: not any(worker_partition.running for worker_partition in worker_partitions)
+            )
+            offsets = _uncommitted_offsets(worker_partitions)
             if offsets:
                 await self._consumer.commit(offsets)
         except ClientError as error:
@@ -339,10 +345,14 @@ class Worker:
         Args:
             partitions: The partitions that another member may already own.
         """
-        shares = [self._partitions.pop(pair) for pair in partitions if pair in self._partitions]
-        for share in shares:
-            self._partitions_to_commit.pop(share.pair, None)
-        self._stop_partitions(shares)
+        worker_partitions = [
+            self._partitions.pop(topic_partition)
+            for topic_partition in partitions
+            if topic_partition in self._partitions
+        ]
+        for worker_partition in worker_partitions:
+            self._partitions_to_commit.pop(worker_partition.pair, None)
+        self._stop_partitions(worker_partitions)
 
     def unfinished(self) -> dict[TopicPartition, range]:
         """Return the records that hold back commits. The consumer reports them in heartbeats.
@@ -351,8 +361,15 @@ class Worker:
             A range with the offset of the oldest unfinished record, for each partition in which a
                 handler has started on that record.
         """
-        firsts = ((pair, share.progress.held) for pair, share in self._partitions.items())
-        return {pair: range(first, first + 1) for pair, first in firsts if first is not None}
+        oldest_offsets = (
+            (topic_partition, worker_partition.progress.held)
+            for topic_partition, worker_partition in self._partitions.items()
+        )
+        return {
+            topic_partition: range(oldest_offset, oldest_offset + 1)
+            for topic_partition, oldest_offset in oldest_offsets
+            if oldest_offset is not None
+        }
 
     def _stop_partitions(self, shares: Iterable[_WorkerPartition]) -> None:
         """Start no more handlers for these partitions, and drop their queued records."""
@@ -366,48 +383,54 @@ class Worker:
     # Reading.
 
     async def _read_loop(self) -> None:
-        least = max(1, self._max_in_flight // REFILL_DIVISOR)
+        refill_count_min = max(1, self._max_in_flight // REFILL_DIVISOR)
         try:
             while True:
                 await self._wait_until(
-                    lambda: self._max_in_flight - self._unfinished_count >= least
+                    lambda: self._max_in_flight - self._unfinished_count >= refill_count_min
                 )
-                room = self._max_in_flight - self._unfinished_count
-                taken = await self._consumer.getmany(max_records=room, timeout_ms=POLL_TIMEOUT_MS)
+                free_slot_count = self._max_in_flight - self._unfinished_count
+                records_by_partition = await self._consumer.getmany(
+                    max_records=free_slot_count, timeout_ms=POLL_TIMEOUT_MS
+                )
                 # Register all records before a `key` function can raise.
                 jobs = [
                     job
-                    for pair, records in taken.items()
-                    for job in self._create_jobs(pair, records)
+                    for topic_partition, records in records_by_partition.items()
+                    for job in self._create_jobs(topic_partition, records)
                 ]
-                lane_of = (
+                ordering_key_of = (
                     self._ordering_key_of
                     if self._dead_letter_writer is None
                     else self._deserialize_and_get_ordering_key
                 )
-                self._enqueue_jobs([(lane_of(job), job) for job in jobs])
+                self._enqueue_jobs([(ordering_key_of(job), job) for job in jobs])
         except ClientClosed:
             self.stop()
-        except BaseException as raised:
-            self._fail_unless_cancelled(raised)
+        except BaseException as raised_error:
+            self._fail_unless_cancelled(raised_error)
 
     def _create_jobs(
-        self, pair: TopicPartition, records: Sequence[ConsumerRecord]
+        self, topic_partition: TopicPartition, records: Sequence[ConsumerRecord]
     ) -> list[_RecordJob]:
-        share = self._partitions.get(pair)
-        if share is None or records[0].offset < share.progress.next_offset:
+        worker_partition = self._partitions.get(topic_partition)
+        if worker_partition is None or records[0].offset < worker_partition.progress.next_offset:
             # The partition is newly assigned, or its position was moved back.
-            if share is not None:
-                self.lost([pair])
-            share = self._partitions[pair] = _WorkerPartition(pair)
+            if worker_partition is not None:
+                self.lost([topic_partition])
+            worker_partition = self._partitions[topic_partition] = _WorkerPartition(topic_partition)
         jobs = [
-            _RecordJob(share, record, share.progress.track(record.offset)) for record in records
+            _RecordJob(worker_partition, record, worker_partition.progress.track(record.offset))
+            for record in records
         ]
-        if self._is_stopping or share.leaving.is_set():
+        if self._is_stopping or worker_partition.leaving.is_set():
             return []  # The next reader starts at these records.
-        if share.progress.tracked_record_count >= self._max_in_flight and not share.is_paused:
-            share.is_paused = True
-            self._consumer.pause(pair)
+        if (
+            worker_partition.progress.tracked_record_count >= self._max_in_flight
+            and not worker_partition.is_paused
+        ):
+            worker_partition.is_paused = True
+            self._consumer.pause(topic_partition)
         return jobs
 
     def _enqueue_jobs(self, jobs: Sequence[tuple[Hashable | None, _RecordJob]]) -> None:
@@ -455,23 +478,25 @@ class Worker:
     async def _handle_ready_records(self) -> None:
         """Run the handler on one queued record after another, until no record is free to start."""
         try:
-            while (turn := self._records_by_key.next()) is not None:
-                key, job = turn
-                share = job.partition
-                share.running += 1
+            while (key_and_job := self._records_by_key.next()) is not None:
+                key, job = key_and_job
+                worker_partition = job.partition
+                worker_partition.running += 1
                 try:
-                    is_done = await self._wait_for_valid_session(share) and await self._handle(job)
+                    is_done = await self._wait_for_valid_session(
+                        worker_partition
+                    ) and await self._handle(job)
                 finally:
-                    share.running -= 1
+                    worker_partition.running -= 1
                     self._unfinished_count -= 1
                     self._records_by_key.release(key)
                     self._changed.set()
                 if is_done:
-                    self._on_record_done(share, job.tracked)
+                    self._on_record_done(worker_partition, job.tracked)
                 # A handler that never awaits must not starve the event loop.
                 await asyncio.sleep(0)
-        except BaseException as raised:
-            self._fail_unless_cancelled(raised)
+        except BaseException as raised_error:
+            self._fail_unless_cancelled(raised_error)
         finally:
             self._active_task_count -= 1
             self._changed.set()
@@ -497,27 +522,27 @@ class Worker:
             return await self._store_dead_letter(job, 1, job.failure)
         job.tracked.is_begun = True
         retry_ms = RETRY_MS_FIRST
-        attempts = 0
+        attempt_count = 0
         while True:
-            attempts += 1
+            attempt_count += 1
             try:
-                waits = self._handler(job.record)
-                if waits is not None:  # A plain function has already finished.
-                    await waits
+                awaitable = self._handler(job.record)
+                if awaitable is not None:  # A plain function has already finished.
+                    await awaitable
                 return True
-            except BaseException as raised:
-                error = as_application_error(raised)
+            except BaseException as raised_error:
+                error = as_application_error(raised_error)
                 if error is None:
                     raise
-                action = await self._choose_error_action(job.record, error, attempts)
+                action = await self._choose_error_action(job.record, error, attempt_count)
                 if action == "skip":
                     return True
                 if action == "dead_letter":
-                    return await self._store_dead_letter(job, attempts, error)
+                    return await self._store_dead_letter(job, attempt_count, error)
                 if action == "stop":
                     record = job.record
-                    place = f"{record.topic}/{record.partition} at offset {record.offset}"
-                    error.add_note(f"raised by the handler of {place}")
+                    record_location = f"{record.topic}/{record.partition} at offset {record.offset}"
+                    error.add_note(f"raised by the handler of {record_location}")
                     self._fail(error)
                     return False
             if await _wait_for_event(job.partition.leaving, retry_ms):
@@ -547,39 +572,46 @@ class Worker:
             job.stored or job.record, attempts, error, pause
         )
 
-    def _on_record_done(self, share: _WorkerPartition, taken: TrackedRecord) -> None:
-        if share.progress.mark_done(taken) and self._partitions.get(share.pair) is share:
-            self._partitions_to_commit[share.pair] = share
+    def _on_record_done(
+        self, worker_partition: _WorkerPartition, tracked_record: TrackedRecord
+    ) -> None:
         if (
-            share.is_paused
-            and not share.leaving.is_set()
-            and 2 * share.progress.tracked_record_count <= self._max_in_flight
+            worker_partition.progress.mark_done(tracked_record)
+            and self._partitions.get(worker_partition.pair) is worker_partition
         ):
-            share.is_paused = False
-            self._consumer.resume(share.pair)
+            self._partitions_to_commit[worker_partition.pair] = worker_partition
+        if (
+            worker_partition.is_paused
+            and not worker_partition.leaving.is_set()
+            and 2 * worker_partition.progress.tracked_record_count <= self._max_in_flight
+        ):
+            worker_partition.is_paused = False
+            self._consumer.resume(worker_partition.pair)
 
     # Committing.
 
     async def _commit_regularly(self) -> None:
         while True:
             await asyncio.sleep(self._commit_interval_ms / 1_000)
-            moved = self._partitions_to_commit
+            advanced_partitions = self._partitions_to_commit
             self._partitions_to_commit = {}
-            offsets = _uncommitted_offsets(moved.values())
+            offsets = _uncommitted_offsets(advanced_partitions.values())
             if not offsets:
                 continue
             try:
-                self._consumer.commit_nowait(offsets, self._commit_callback(moved, offsets))
+                self._consumer.commit_nowait(
+                    offsets, self._commit_callback(advanced_partitions, offsets)
+                )
             except ClientClosed:
                 self.stop()
                 return
             except ClientError as error:  # Too many commits are pending, so retry with the next.
                 _log_commit_failure(error)
-                self._partitions_to_commit = moved | self._partitions_to_commit
+                self._partitions_to_commit = advanced_partitions | self._partitions_to_commit
 
     def _commit_callback(
         self,
-        shares: Mapping[TopicPartition, _WorkerPartition],
+        worker_partitions: Mapping[TopicPartition, _WorkerPartition],
         offsets: Mapping[tuple[str, int], int],
     ) -> Callable[[ClientError | None, Any], None]:
         """Return a callback that records the outcome of committing these offsets.
@@ -590,12 +622,12 @@ class Worker:
         def committed(error: ClientError | None, _: object) -> None:
             if error is not None:
                 _log_commit_failure(error)
-            for pair, offset in offsets.items():
-                share = shares[TopicPartition(*pair)]
+            for topic_partition, offset in offsets.items():
+                worker_partition = worker_partitions[TopicPartition(*topic_partition)]
                 if error is None:
-                    share.committed = max(share.committed or 0, offset)
-                elif self._partitions.get(share.pair) is share:
-                    self._partitions_to_commit[share.pair] = share
+                    worker_partition.committed = max(worker_partition.committed or 0, offset)
+                elif self._partitions.get(worker_partition.pair) is worker_partition:
+                    self._partitions_to_commit[worker_partition.pair] = worker_partition
 
         return committed
 
@@ -627,15 +659,15 @@ class Worker:
             self._failure = error
         self.stop()
 
-    def _fail_unless_cancelled(self, raised: BaseException) -> None:
+    def _fail_unless_cancelled(self, raised_error: BaseException) -> None:
         """Stop the worker so that `run` raises a task's exception. Re-raise a cancellation instead.
 
         SystemExit also stops the worker, because it would otherwise end the event loop with all handlers.
         """
-        error = as_application_error(raised)
-        if error is None and isinstance(raised, asyncio.CancelledError | GeneratorExit):
-            raise raised
-        self._fail(error or raised)
+        error = as_application_error(raised_error)
+        if error is None and isinstance(raised_error, asyncio.CancelledError | GeneratorExit):
+            raise raised_error
+        self._fail(error or raised_error)
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         while not condition():

@@ -70,7 +70,7 @@ class WorkerDeadLetterWriter:
         method gives up, and the partition's next owner gets the record. An error that a retry cannot
         fix is raised.
         """
-        place = f"{record.topic}/{record.partition} at offset {record.offset}"
+        record_location = f"{record.topic}/{record.partition} at offset {record.offset}"
         headers = dead_letter_headers(
             record.headers,
             topic=record.topic,
@@ -80,20 +80,22 @@ class WorkerDeadLetterWriter:
             error=_error_text(error),
             time_ms=time.time_ns() // 1_000_000,
         )
-        values = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
+        log_fields = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
         wait_ms = RETRY_MS_FIRST
         while True:
             try:
                 await self._send(record._replace(headers=headers))
             except Exception as failure:
-                failure.add_note(f"raised while storing {place} in {self.topic} as a dead letter")
+                failure.add_note(
+                    f"raised while storing {record_location} in {self.topic} as a dead letter"
+                )
                 if not isinstance(failure, ClientError) or failure.fatal:
                     raise  # For example, a header exceeds its limit.
                 if isinstance(failure, RecordRejected) or is_access_error(failure):
                     raise
-                LOG.warning("dead_letter_failed", extra={**values, "error": str(failure)})
+                LOG.warning("dead_letter_failed", extra={**log_fields, "error": str(failure)})
             else:
-                LOG.warning("dead_letter", extra={**values, "error": _error_text(error)})
+                LOG.warning("dead_letter", extra={**log_fields, "error": _error_text(error)})
                 return True
             if await pause(wait_ms):
                 return False
@@ -102,12 +104,14 @@ class WorkerDeadLetterWriter:
     async def _send(self, record: ConsumerRecord) -> None:
         """Send the record, bypassing the producer's serializers because it is already bytes."""
         # Other clients can store a timestamp in the wrong unit, which must not stop the worker.
-        stamp_ms = None if looks_like_other_unit(record.timestamp_ms) else record.timestamp_ms
-        ended: asyncio.Future[ClientError | None] = asyncio.get_running_loop().create_future()
+        timestamp_ms = None if looks_like_other_unit(record.timestamp_ms) else record.timestamp_ms
+        delivery_future: asyncio.Future[ClientError | None] = (
+            asyncio.get_running_loop().create_future()
+        )
 
         def on_delivery(_: RecordMetadata | None, error: ClientError | None) -> None:
-            if not ended.done():
-                ended.set_result(error)
+            if not delivery_future.done():
+                delivery_future.set_result(error)
 
         writer = await self._producer.writer(self.topic)
         while True:
@@ -115,14 +119,14 @@ class WorkerDeadLetterWriter:
                 writer.send_nowait(
                     record.value,
                     record.key,
-                    timestamp_ms=stamp_ms,
+                    timestamp_ms=timestamp_ms,
                     headers=record.headers,
                     on_delivery=on_delivery,
                 )
                 break
             except NotReady:
                 await self._producer.room()
-        error = await ended
+        error = await delivery_future
         if error is not None:
             raise error
 

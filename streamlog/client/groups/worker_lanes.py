@@ -74,17 +74,17 @@ class KeyOrderedQueue(Generic[WorkT]):
 
         Records that are being handled are not affected.
         """
-        before = self._queued_count
+        previous_count = self._queued_count
         self._queued_count = 0
         for key, lane in self._waiting.items():
-            self._waiting[key] = kept = deque(work for work in lane if not unwanted(work))
-            self._queued_count += len(kept)
-        ready = self._ready_records
+            self._waiting[key] = kept_records = deque(work for work in lane if not unwanted(work))
+            self._queued_count += len(kept_records)
+        ready_records = self._ready_records
         self._ready_records = deque()
-        for key, work in ready:
+        for key, work in ready_records:
             if unwanted(work):
                 self.release(key)  # The next record of its key becomes ready.
             else:
                 self._ready_records.append((key, work))
                 self._queued_count += 1
-        return before - self._queued_count
+        return previous_count - self._queued_count

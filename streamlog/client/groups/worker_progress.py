@@ -72,10 +72,10 @@ class PartitionProgress:
     def track(self, offset: int) -> TrackedRecord:
         """Register the next record. Its offset must be at least `next_offset`."""
         assert offset >= self._next_offset, (offset, self._next_offset)
-        taken = TrackedRecord(offset)
-        self._tracked_records.append(taken)
+        tracked_record = TrackedRecord(offset)
+        self._tracked_records.append(tracked_record)
         self._next_offset = offset + 1
-        return taken
+        return tracked_record
 
     def mark_done(self, taken: TrackedRecord) -> bool:
         """Mark a record as finished, and return whether the offset to commit has advanced.
@@ -84,9 +84,9 @@ class PartitionProgress:
         """
         assert not taken.is_done
         taken.is_done = True
-        window = self._tracked_records
-        moved = False
-        while window and window[0].is_done:
-            self._committable_offset = window.popleft().offset + 1
-            moved = True
-        return moved
+        tracked_records = self._tracked_records
+        has_advanced = False
+        while tracked_records and tracked_records[0].is_done:
+            self._committable_offset = tracked_records.popleft().offset + 1
+            has_advanced = True
+        return has_advanced

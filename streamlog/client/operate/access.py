@@ -52,8 +52,8 @@ class AccessChange:
     @property
     def warnings(self) -> list[str]:
         """Warnings about added ACLs that may not match what was meant, such as one for `orders.>`."""
-        acls = [each for each in self.added if isinstance(each, Acl)]
-        return list(dict.fromkeys(each for acl in acls for each in acl_warnings(acl)))
+        acls = [entry for entry in self.added if isinstance(entry, Acl)]
+        return list(dict.fromkeys(warning for acl in acls for warning in acl_warnings(acl)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class AccessControlMethods:
             await admin.alter_access(put=[may_read])
             ```
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.AlterAccessRequest(
                 put=_entries_to_proto("put", put),
                 remove=_entries_to_proto("remove", remove),
@@ -140,9 +140,11 @@ class AccessControlMethods:
             pb.AlterAccessResponse,
             idempotent=validate_only,
         )
-        added = _entries_from_proto(answer.added)
-        removed = _entries_from_proto(answer.removed)
-        return dataclass_from_proto(AccessChange, answer, added=added, removed=removed)
+        added_entries = _entries_from_proto(response.added)
+        removed_entries = _entries_from_proto(response.removed)
+        return dataclass_from_proto(
+            AccessChange, response, added=added_entries, removed=removed_entries
+        )
 
     async def create_user(
         self,
@@ -264,13 +266,13 @@ class AccessControlMethods:
         check_text(name=name, user=user)
         if not isinstance(resource_type, ResourceType):
             raise TypeError(f"resource_type is {resource_type!r}; give a ResourceType")
-        kind = f"RESOURCE_TYPE_{resource_type.name}"
-        answer = await self._metadata.call_any_node(
-            pb.CheckAccessRequest(user=user, resource_type=kind, name=name),
+        proto_resource_type = f"RESOURCE_TYPE_{resource_type.name}"
+        response = await self._metadata.call_any_node(
+            pb.CheckAccessRequest(user=user, resource_type=proto_resource_type, name=name),
             pb.CheckAccessResponse,
             idempotent=True,
         )
-        return [mapping.access_decision_from_proto(each) for each in answer.decisions]
+        return [mapping.access_decision_from_proto(decision) for decision in response.decisions]
 
     async def who_am_i(self) -> Identity:
         """Ask a node how it has authenticated this client.

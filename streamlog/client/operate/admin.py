@@ -747,7 +747,7 @@ class Admin(
         deadline_ms = self._clock.monotonic_ms() + self._metadata.policy.unknown_topic_wait_ms
         while True:
             try:
-                answer = await self._metadata.call_any_node(
+                response = await self._metadata.call_any_node(
                     pb.DescribeTopicRequest(name=name), pb.DescribeTopicResponse, idempotent=True
                 )
                 break
@@ -756,7 +756,10 @@ class Admin(
                     raise
                 await asyncio.sleep(UNKNOWN_TOPIC_PAUSE_MS / 1_000)
         return _topic_from_proto(
-            answer.topic, tuple(dataclass_from_proto(ConfigValue, each) for each in answer.config)
+            response.topic,
+            tuple(
+                dataclass_from_proto(ConfigValue, config_value) for config_value in response.config
+            ),
         )
 
     # Cluster and offsets.
@@ -797,12 +800,12 @@ class Admin(
         """
         if not isinstance(position, str):
             position = checked_time_ms("position", position)
-        pairs = topic_partitions(partitions)
+        checked_partitions = topic_partitions(partitions)
 
         async def look_up() -> dict[TopicPartition, OffsetAtTime]:
-            ids = await self._metadata.partition_ids(pairs)
-            found = await self._offset_lookup.find_offsets(list(ids.values()), position)
-            return dict(zip(ids, found, strict=True))
+            ids = await self._metadata.partition_ids(checked_partitions)
+            lookup_results = await self._offset_lookup.find_offsets(list(ids.values()), position)
+            return dict(zip(ids, lookup_results, strict=True))
 
         return await self._metadata.retry_if_topic_recreated(look_up)
 
@@ -811,8 +814,14 @@ class Admin(
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
-        found = await self._offset_lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
-        return {pair: found[each] for pair, each in ids.items() if each in found}
+        records_by_id = await self._offset_lookup.records_at(
+            {ids[topic_partition]: offsets[topic_partition] for topic_partition in ids}, timeout_ms
+        )
+        return {
+            topic_partition: records_by_id[partition_id]
+            for topic_partition, partition_id in ids.items()
+            if partition_id in records_by_id
+        }
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Permanently delete the oldest records of partitions.
@@ -832,18 +841,23 @@ class Admin(
             TopicUnknown: A topic does not exist.
         """
         offsets = {
-            pair: checked_offset(offset)
-            for pair, offset in checked_partition_mapping("before", before).items()
+            topic_partition: checked_offset(offset)
+            for topic_partition, offset in checked_partition_mapping("before", before).items()
         }
         ids = await self._metadata.partition_ids(offsets)
         trims = {
-            ids[pair]: log_service_pb2.PartitionTrim(
-                topic_id=ids[pair][0], partition=pair.partition, before_offset=offset
+            ids[topic_partition]: log_service_pb2.PartitionTrim(
+                topic_id=ids[topic_partition][0],
+                partition=topic_partition.partition,
+                before_offset=offset,
             )
-            for pair, offset in offsets.items()
+            for topic_partition, offset in offsets.items()
         }
         results = await self._leaders.each(trims, _trim_at_leader)
-        return {pair: results[identity].start_offset for pair, identity in ids.items()}
+        return {
+            topic_partition: results[partition_id].start_offset
+            for topic_partition, partition_id in ids.items()
+        }
 
     async def describe_node(self, address: str, topic: str = "") -> NodeReplicas:
         """Ask one node which replicas it stores.
@@ -891,23 +905,26 @@ class Admin(
         Returns:
             The damage and the problems. A node of an older version reports none.
         """
-        answer = await self._describe_stored_replicas(
+        response = await self._describe_stored_replicas(
             address, pb.DescribeReplicasRequest(damage_only=True)
         )
-        node_id = answer.node_id
-        reported = answer.security
-        security = dataclass_from_proto(NodeSecurity, reported, listeners=dict(reported.listeners))
+        node_id = response.node_id
+        security_proto = response.security
+        security = dataclass_from_proto(
+            NodeSecurity, security_proto, listeners=dict(security_proto.listeners)
+        )
         return NodeDamage(
             node_id,
-            answer.damaged_range_count,
+            response.damaged_range_count,
             tuple(
-                dataclass_from_proto(DamagedRange, each, node_id=node_id)
-                for each in answer.damaged_ranges
+                dataclass_from_proto(DamagedRange, damaged_range, node_id=node_id)
+                for damaged_range in response.damaged_ranges
             ),
             tuple(
-                dataclass_from_proto(NodeProblem, each, node_id=node_id) for each in answer.problems
+                dataclass_from_proto(NodeProblem, problem, node_id=node_id)
+                for problem in response.problems
             ),
-            security if answer.HasField("security") else None,
+            security if response.HasField("security") else None,
         )
 
     async def _describe_stored_replicas(
@@ -922,8 +939,8 @@ class Admin(
                     request, pb.DescribeReplicasResponse, policy.request_timeout_ms
                 )
             except ClientError as error:
-                throttled = error.reason == Reason.QUOTA_EXCEEDED.name
-                if not (throttled and await retries.pause(error.retry_after_ms)):
+                is_throttled = error.reason == Reason.QUOTA_EXCEEDED.name
+                if not (is_throttled and await retries.pause(error.retry_after_ms)):
                     raise
 
     def _connection_to(self, address: str) -> NodeConnection:
@@ -946,18 +963,19 @@ class Admin(
         if topic:
             with suppress(PermissionDenied):  # This call only detects a misspelt name.
                 await self.describe_topic(topic)
-        live = [node for node in (await self.describe_cluster()).nodes if node.live]
+        live_nodes = [node for node in (await self.describe_cluster()).nodes if node.live]
         answers = await asyncio.gather(
-            *(self.describe_node(node.address, topic) for node in live), return_exceptions=True
+            *(self.describe_node(node.address, topic) for node in live_nodes),
+            return_exceptions=True,
         )
-        found: list[ReplicaDescription] = []
+        replicas: list[ReplicaDescription] = []
         for answer in answers:
             if isinstance(answer, NodeReplicas):
-                found += answer.replicas
+                replicas += answer.replicas
             elif not isinstance(answer, ClientError):
                 raise answer
         return sorted(
-            found, key=lambda replica: (replica.topic, replica.partition, replica.node_id)
+            replicas, key=lambda replica: (replica.topic, replica.partition, replica.node_id)
         )
 
     async def force_recover(
@@ -1026,13 +1044,13 @@ class Admin(
                 handshake=False,
             )
 
-        planned = await call(pb.ForceRecoverMetadataRequest(dry_run=True))
+        dry_run_response = await call(pb.ForceRecoverMetadataRequest(dry_run=True))
         if dry_run:
-            return _recovery_from_proto(planned)
+            return _recovery_from_proto(dry_run_response)
         return _recovery_from_proto(
             await call(
                 pb.ForceRecoverMetadataRequest(
-                    node_id=planned.survivor.node_id, accept_data_loss=accept_data_loss
+                    node_id=dry_run_response.survivor.node_id, accept_data_loss=accept_data_loss
                 )
             )
         )
@@ -1066,7 +1084,7 @@ def _topic_from_proto(
     topic: log_service_pb2.TopicMetadata, config: tuple[ConfigValue, ...] = ()
 ) -> TopicDescription:
     partitions = tuple(
-        dataclass_from_proto(PartitionDescription, each) for each in topic.partitions
+        dataclass_from_proto(PartitionDescription, partition) for partition in topic.partitions
     )
     return TopicDescription(topic.name, topic.topic_id, partitions, config, topic.dense_offsets)
 

@@ -63,9 +63,11 @@ class ErasureMethods:
         """
         if isinstance(keys, str | bytes):  # The general message would quote the key.
             raise TypeError("keys is a single key; give a list of keys")
-        encoded = list(dict.fromkeys(map(_key_bytes, checked_list("keys", keys))))
+        encoded_keys = list(dict.fromkeys(map(_key_bytes, checked_list("keys", keys))))
         check_text(reference=reference)
-        if problem := why_keys_are_invalid(encoded) or why_reference_is_invalid(reference, encoded):
+        if problem := why_keys_are_invalid(encoded_keys) or why_reference_is_invalid(
+            reference, encoded_keys
+        ):
             raise ValueError(problem)
         cluster = await self._fetch_topic_metadata(topic_name(topic))
         topic_id = cluster.topics[0].topic_id
@@ -77,7 +79,7 @@ class ErasureMethods:
         ) -> Sequence[pb.ErasureOrdered]:
             nonlocal partition_count
             request = pb.EraseKeysRequest(
-                topic=topic, topic_id=topic_id, partitions=numbers, keys=encoded
+                topic=topic, topic_id=topic_id, partitions=numbers, keys=encoded_keys
             )
             response = await leader.unary(request, pb.EraseKeysResponse, timeout_ms)
             partition_count = max(partition_count, response.partition_count)
@@ -88,11 +90,13 @@ class ErasureMethods:
             len(orders) < partition_count
         ):  # A leader may know of partitions that were just added.
             await self._metadata.topic(topic, partitions=partition_count)
-            wanted = {(topic_id, number): number for number in range(len(orders), partition_count)}
-            results = await self._leaders.each(wanted, order)
-            orders += [results[partition] for partition in wanted]
+            pending_partitions = {
+                (topic_id, number): number for number in range(len(orders), partition_count)
+            }
+            results = await self._leaders.each(pending_partitions, order)
+            orders += [results[partition] for partition in pending_partitions]
         now_ms = self._metadata.environment.clock.wall_ms()
-        receipt = ErasureReceipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded), orders)
+        receipt = ErasureReceipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded_keys), orders)
         return receipt._replace(ordered_by=user.principal, reference=reference).encode()
 
     async def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
@@ -115,12 +119,12 @@ class ErasureMethods:
         """
         topic = topic_name(topic)
         check_text(receipt=receipt)
-        decoded = ErasureReceipt.decode(receipt)
-        report = await self._query_all_nodes(topic, decoded, finish=False)
-        if not any(each.state in {"rewriting", "waiting"} for each in report.replicas):
+        decoded_receipt = ErasureReceipt.decode(receipt)
+        report = await self._query_all_nodes(topic, decoded_receipt, finish=False)
+        if not any(replica.state in {"rewriting", "waiting"} for replica in report.replicas):
             # Only now can no leader put an erased record into a cache again. The second survey also
             # finds a copy that began while the first one was under way.
-            report = await self._query_all_nodes(topic, decoded, finish=True)
+            report = await self._query_all_nodes(topic, decoded_receipt, finish=True)
         return report
 
     async def _query_all_nodes(

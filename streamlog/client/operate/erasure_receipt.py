@@ -50,22 +50,22 @@ class ErasureReceipt(NamedTuple):
         orders: Sequence[ErasureOrdered],
     ) -> ErasureReceipt:
         """Build a receipt from the partitions' answers to an erasure, given in partition order."""
-        positions = [o.position for o in orders]
-        epochs = [o.recovery_epoch for o in orders]
+        positions = [order.position for order in orders]
+        epochs = [order.recovery_epoch for order in orders]
         return cls(zlib.crc32(cluster_id.encode()), topic_id, now_ms, key_count, positions, epochs)
 
     def encode(self) -> str:
         """Return the receipt as text."""
-        packed = zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 9)
-        return _PREFIX + base64.urlsafe_b64encode(packed).decode().rstrip("=")
+        compressed_json = zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 9)
+        return _PREFIX + base64.urlsafe_b64encode(compressed_json).decode().rstrip("=")
 
     @classmethod
     def decode(cls, text: str) -> ErasureReceipt:
         """Parse the text of a receipt. Raises ValueError."""
-        unpacker = zlib.decompressobj()
+        decompressor = zlib.decompressobj()
         try:
-            packed = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
-            receipt = cls(*json.loads(unpacker.decompress(packed, _DECODED_BYTES_MAX)))
+            compressed_json = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
+            receipt = cls(*json.loads(decompressor.decompress(compressed_json, _DECODED_BYTES_MAX)))
             numbers: list[object] = [
                 receipt.cluster_checksum,
                 receipt.topic_id,
@@ -77,10 +77,12 @@ class ErasureReceipt(NamedTuple):
             if (counts := [receipt.records_found, receipt.unmatched_key_count]) != [None, None]:
                 numbers += counts
             if (
-                unpacker.eof
+                decompressor.eof
                 and isinstance(receipt.ordered_by, str)
                 and isinstance(receipt.reference, str)
-                and all(isinstance(each, int) and 0 <= each < _NUMBER_LIMIT for each in numbers)
+                and all(
+                    isinstance(number, int) and 0 <= number < _NUMBER_LIMIT for number in numbers
+                )
                 and receipt.ordered_at_ms < _TIME_LIMIT_MS
                 and receipt.orders()
             ):
@@ -104,8 +106,8 @@ class ErasureReceipt(NamedTuple):
 
     def orders(self) -> list[ErasureOrdered]:
         """Return where each partition's log stores the command to erase, as protobuf messages."""
-        pairs = zip(self.positions, self.recovery_epochs, strict=True)
+        positions_and_epochs = zip(self.positions, self.recovery_epochs, strict=True)
         return [
-            ErasureOrdered(partition=number, position=position, recovery_epoch=epoch)
-            for number, (position, epoch) in enumerate(pairs)
+            ErasureOrdered(partition=partition, position=position, recovery_epoch=epoch)
+            for partition, (position, epoch) in enumerate(positions_and_epochs)
         ]

@@ -148,8 +148,8 @@ def build_erasure_report(
         for node_id in sorted(answers)
     )
     return ErasureReport(
-        complete=all(each.state == "erased" for each in replicas)
-        and all(each.state == "clean" for each in nodes),
+        complete=all(replica.state == "erased" for replica in replicas)
+        and all(node.state == "clean" for node in nodes),
         cluster_id=cluster.cluster_id,
         topic=topic.name,
         topic_id=topic.topic_id,
@@ -197,13 +197,15 @@ def _node_erasure_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, 
             f"it has logs of unknown topics in {join_first_few(answer.unknown_directories)}; inspect and"
             " delete those directories"
         )
-    if answer.disk_full and any(each.state != pb.ERASURE_STATE_ERASED for each in answer.replicas):
+    if answer.disk_full and any(
+        replica.state != pb.ERASURE_STATE_ERASED for replica in answer.replicas
+    ):
         return "blocked", "its disk is full, and rewriting a replica needs space"
     if answer.deleting_replicas:
         return "deleting", "it is deleting the files of a former replica"
     if not answer.journal_purged:
         waiting_for = answer.journal_waiting_for or "its turn"
         return "purging", f"the purge of its journal is waiting for {waiting_for}"
-    if any(each.state in _STATES_LACKING_THE_ORDER for each in answer.replicas):
+    if any(replica.state in _STATES_LACKING_THE_ORDER for replica in answer.replicas):
         return "purging", "the purge of its journal is waiting for its replicas to get the order"
     return "clean", ""

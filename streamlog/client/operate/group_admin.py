@@ -71,9 +71,10 @@ class GroupAdminMethods:
         """
         retries = RetryBudget(self._metadata.environment, self._metadata.policy.total_timeout_ms)
         while True:
-            live = await fetch_live_nodes(self._metadata)
+            live_nodes = await fetch_live_nodes(self._metadata)
             answers = await asyncio.gather(
-                *(self._list_groups_at_node(*node) for node in live.items()), return_exceptions=True
+                *(self._list_groups_at_node(*node) for node in live_nodes.items()),
+                return_exceptions=True,
             )
             failures = [answer for answer in answers if isinstance(answer, BaseException)]
             if not failures:
@@ -85,15 +86,15 @@ class GroupAdminMethods:
                 pause_ms = max(pause_ms, failure.retry_after_ms)
             if not await retries.pause(pause_ms):
                 raise failures[0]
-        found: dict[str, GroupListing] = {}
+        groups_by_name: dict[str, GroupListing] = {}
         for answer in answers:
             assert isinstance(answer, list)
-            for each in answer:
-                known = found.get(each.name)
+            for group in answer:
+                previous_group = groups_by_name.get(group.name)
                 # While a coordinator moves, two nodes may report the group. Prefer the newer epoch.
-                if known is None or each.epoch >= known.epoch:
-                    found[each.name] = each
-        return [found[name] for name in sorted(found)]
+                if previous_group is None or group.epoch >= previous_group.epoch:
+                    groups_by_name[group.name] = group
+        return [groups_by_name[name] for name in sorted(groups_by_name)]
 
     async def describe_group(self, name: str, *, lag: bool = True) -> GroupDescription:
         """Describe a consumer group.
@@ -118,49 +119,60 @@ class GroupAdminMethods:
             ```
         """
         check_text(name=name)
-        described = await self._describe_at_coordinator(name)
-        names = TopicNamesById(described.topics)
-        owners: dict[TopicPartition, str] = {}
-        for each in described.members:
-            for partition in (*each.assigned, *each.revoking):
-                owners[names.topic_partition(partition)] = each.member_id
-        targets = [names.topic_partition(p) for each in described.members for p in each.target]
-        commits = {
-            names.topic_partition(each): dataclass_from_proto(CommittedOffset, each)
-            for each in described.offsets
+        response = await self._describe_at_coordinator(name)
+        topic_names = TopicNamesById(response.topics)
+        owners_by_partition: dict[TopicPartition, str] = {}
+        for member in response.members:
+            for partition in (*member.assigned, *member.revoking):
+                owners_by_partition[topic_names.topic_partition(partition)] = member.member_id
+        target_partitions = [
+            topic_names.topic_partition(partition)
+            for member in response.members
+            for partition in member.target
+        ]
+        committed_offsets = {
+            topic_names.topic_partition(group_offset): dataclass_from_proto(
+                CommittedOffset, group_offset
+            )
+            for group_offset in response.offsets
         }
-        unowned = names.topic_partitions(described.unowned)
-        pairs = sorted({**dict.fromkeys([*owners, *targets, *unowned]), **commits})
-        look_up = partial(self._oldest_unread_records, pairs, commits)
+        unowned_partitions = topic_names.topic_partitions(response.unowned)
+        all_partitions = sorted(
+            {
+                **dict.fromkeys([*owners_by_partition, *target_partitions, *unowned_partitions]),
+                **committed_offsets,
+            }
+        )
+        look_up = partial(self._oldest_unread_records, all_partitions, committed_offsets)
         records = await self._metadata.retry_if_topic_recreated(look_up) if lag else {}
         wall_ms = self._metadata.environment.clock.wall_ms()
         return GroupDescription(
-            described.summary.group,
-            group_phase_from_proto(described.summary.phase),
-            described.summary.group_epoch,
-            described.summary.assignor,
-            described.coordinator_node_id,
-            described.coordinator_term,
-            tuple(member_from_proto(each, names) for each in described.members),
+            response.summary.group,
+            group_phase_from_proto(response.summary.phase),
+            response.summary.group_epoch,
+            response.summary.assignor,
+            response.coordinator_node_id,
+            response.coordinator_term,
+            tuple(member_from_proto(member, topic_names) for member in response.members),
             tuple(
                 _partition_lag(
-                    pair,
-                    owners.get(pair, ""),
-                    commits.get(pair),
-                    records.get(pair),
+                    topic_partition,
+                    owners_by_partition.get(topic_partition, ""),
+                    committed_offsets.get(topic_partition),
+                    records.get(topic_partition),
                     wall_ms,
-                    self._metadata.known_topic(pair.topic),
+                    self._metadata.known_topic(topic_partition.topic),
                 )
-                for pair in pairs
+                for topic_partition in all_partitions
             ),
-            unowned,
+            unowned_partitions,
             tuple(
-                dataclass_from_proto(GroupRebalance, each, epoch=each.group_epoch)
-                for each in described.rebalances
+                dataclass_from_proto(GroupRebalance, rebalance, epoch=rebalance.group_epoch)
+                for rebalance in response.rebalances
             ),
-            tuple(finding_from_proto(each, names) for each in described.findings),
-            described.empty_since_ms,
-            described.summary.protocol_type,
+            tuple(finding_from_proto(finding, topic_names) for finding in response.findings),
+            response.empty_since_ms,
+            response.summary.protocol_type,
         )
 
     async def group_offsets(self, name: str) -> dict[TopicPartition, CommittedOffset]:
@@ -176,14 +188,19 @@ class GroupAdminMethods:
             GroupUnknown: The consumer group does not exist.
         """
         check_text(name=name)
-        described = await self._describe_at_coordinator(name)
-        names = TopicNamesById(described.topics)
+        response = await self._describe_at_coordinator(name)
+        topic_names = TopicNamesById(response.topics)
         offsets = await self._fetch_all_offsets(name)
-        found = {
-            names.topic_partition(each): dataclass_from_proto(CommittedOffset, each)
-            for each in offsets
+        committed_offsets = {
+            topic_names.topic_partition(group_offset): dataclass_from_proto(
+                CommittedOffset, group_offset
+            )
+            for group_offset in offsets
         }
-        return {pair: found[pair] for pair in sorted(found)}
+        return {
+            topic_partition: committed_offsets[topic_partition]
+            for topic_partition in sorted(committed_offsets)
+        }
 
     # Changes.
 
@@ -221,21 +238,23 @@ class GroupAdminMethods:
         """
         check_text(name=name)
         positions = {
-            pair: checked_int("offset", offset, -OFFSET_MAX, OFFSET_MAX)
-            for pair, offset in checked_partition_mapping("offsets", offsets).items()
+            topic_partition: checked_int("offset", offset, -OFFSET_MAX, OFFSET_MAX)
+            for topic_partition, offset in checked_partition_mapping("offsets", offsets).items()
         }
         ids = await self._metadata.partition_ids(positions)
         if not ids:
             raise ValueError("offsets is empty; give an offset for at least one partition")
         await self._check_offsets_in_range(ids, positions)
-        wanted = [
-            pb.GroupOffset(topic_id=ids[pair][0], partition=pair.partition, offset=offset)
-            for pair, offset in positions.items()
+        group_offsets = [
+            pb.GroupOffset(
+                topic_id=ids[topic_partition][0], partition=topic_partition.partition, offset=offset
+            )
+            for topic_partition, offset in positions.items()
         ]
         try:
-            answer = await self._coordinator_router.call(
+            response = await self._coordinator_router.call(
                 name,
-                pb.ResetOffsetsRequest(group=name, offsets=wanted),
+                pb.ResetOffsetsRequest(group=name, offsets=group_offsets),
                 pb.ResetOffsetsResponse,
                 idempotent=False,
             )
@@ -244,12 +263,12 @@ class GroupAdminMethods:
                 raise
             await self._coordinator_router.call(
                 name,
-                pb.CommitOffsetsRequest(group=name, offsets=wanted),
+                pb.CommitOffsetsRequest(group=name, offsets=group_offsets),
                 pb.CommitOffsetsResponse,
                 idempotent=False,
             )
             return 0
-        return answer.group_epoch
+        return response.group_epoch
 
     async def delete_group_offsets(self, name: str, partitions: Sequence[tuple[str, int]]) -> int:
         """Delete some committed offsets of a consumer group.
@@ -269,16 +288,19 @@ class GroupAdminMethods:
         """
         check_text(name=name)
         ids = await self._metadata.partition_ids(topic_partitions(partitions))
-        answer = await self._coordinator_router.call(
+        response = await self._coordinator_router.call(
             name,
             pb.DeleteOffsetsRequest(
                 group=name,
-                partitions=[pb.GroupPartition(topic_id=t, partition=p) for t, p in ids.values()],
+                partitions=[
+                    pb.GroupPartition(topic_id=topic_id, partition=partition)
+                    for topic_id, partition in ids.values()
+                ],
             ),
             pb.DeleteOffsetsResponse,
             idempotent=False,
         )
-        return answer.deleted_count
+        return response.deleted_count
 
     async def delete_group(self, name: str) -> int:
         """Delete a consumer group that has no members, with its committed offsets.
@@ -322,32 +344,40 @@ class GroupAdminMethods:
         return [offset for page in await fetch_all_pages(request, call) for offset in page.offsets]
 
     async def _oldest_unread_records(
-        self, pairs: Sequence[TopicPartition], commits: Mapping[TopicPartition, CommittedOffset]
+        self,
+        partitions: Sequence[TopicPartition],
+        committed_offsets: Mapping[TopicPartition, CommittedOffset],
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at the group's committed offset in each partition, to compute the lag.
 
         A partition whose leader does not answer in time is left out.
         """
-        by_topic: dict[str, list[TopicPartition]] = {}
-        for pair in pairs:
-            by_topic.setdefault(pair.topic, []).append(pair)
+        partitions_by_topic: dict[str, list[TopicPartition]] = {}
+        for topic_partition in partitions:
+            partitions_by_topic.setdefault(topic_partition.topic, []).append(topic_partition)
         ids: dict[TopicPartition, tuple[int, int]] = {}
-        for topic_pairs in by_topic.values():
+        for partitions_of_topic in partitions_by_topic.values():
             try:
-                ids |= await self._metadata.partition_ids(topic_pairs)
+                ids |= await self._metadata.partition_ids(partitions_of_topic)
             except (TopicUnknown, PermissionDenied, ValueError):
                 continue  # The topic is deleted, too new for this node, or denied to this user.
             except ClientError as error:
                 if not error.retriable:
                     raise
-        found = await self._offset_lookup.records_at(
+        records_by_id = await self._offset_lookup.records_at(
             {
-                identity: commits[pair].offset if pair in commits else 0
-                for pair, identity in ids.items()
+                partition_id: committed_offsets[topic_partition].offset
+                if topic_partition in committed_offsets
+                else 0
+                for topic_partition, partition_id in ids.items()
             },
             LAG_TIMEOUT_MS,
         )
-        return {pair: found[identity] for pair, identity in ids.items() if identity in found}
+        return {
+            topic_partition: records_by_id[partition_id]
+            for topic_partition, partition_id in ids.items()
+            if partition_id in records_by_id
+        }
 
     async def _check_offsets_in_range(
         self,
@@ -356,15 +386,17 @@ class GroupAdminMethods:
     ) -> None:
         starts = await self._offset_lookup.find_offsets(list(ids.values()), "earliest")
         ends = await self._offset_lookup.find_offsets(list(ids.values()), "latest")
-        for pair, offset, start, end in zip(ids, offsets.values(), starts, ends, strict=True):
+        for topic_partition, offset, start, end in zip(
+            ids, offsets.values(), starts, ends, strict=True
+        ):
             if not start.offset <= offset <= end.offset:
                 raise local_error(
                     Reason.OFFSET_OUT_OF_RANGE,
-                    f"offset {offset} of {pair.topic}/{pair.partition} is out of range:"
+                    f"offset {offset} of {topic_partition.topic}/{topic_partition.partition} is out of range:"
                     f" {start.offset} to {end.offset}",
                     metadata={
-                        "topic": pair.topic,
-                        "partition": str(pair.partition),
+                        "topic": topic_partition.topic,
+                        "partition": str(topic_partition.partition),
                         "log_start_offset": str(start.offset),
                         "high_watermark": str(end.offset),
                     },
@@ -372,32 +404,34 @@ class GroupAdminMethods:
 
 
 def _partition_lag(
-    pair: TopicPartition,
+    topic_partition: TopicPartition,
     member_id: str,
-    committed: CommittedOffset | None,
-    at: RecordAtOffset | None,
+    committed_offset: CommittedOffset | None,
+    oldest_unread_record: RecordAtOffset | None,
     wall_ms: int,
     topic: CachedTopic | None,
 ) -> GroupPartitionLag:
     lag_records: int | None = None
     lag_seconds: float | None = None
-    if at is not None and committed is not None:
-        lag_records = max(0, at.end_offset - at.offset)
-        if at.timestamp_ms is None:
+    if oldest_unread_record is not None and committed_offset is not None:
+        lag_records = max(0, oldest_unread_record.end_offset - oldest_unread_record.offset)
+        if oldest_unread_record.timestamp_ms is None:
             lag_records = 0
             lag_seconds = 0.0
         else:
-            lag_seconds = max(0, wall_ms - at.timestamp_ms) / 1_000
+            lag_seconds = max(0, wall_ms - oldest_unread_record.timestamp_ms) / 1_000
     return GroupPartitionLag(
-        pair.topic,
-        pair.partition,
+        topic_partition.topic,
+        topic_partition.partition,
         member_id,
-        committed,
-        at.start_offset if at is not None else None,
-        at.end_offset if at is not None else None,
+        committed_offset,
+        oldest_unread_record.start_offset if oldest_unread_record is not None else None,
+        oldest_unread_record.end_offset if oldest_unread_record is not None else None,
         lag_records,
         lag_seconds,
         compacted=topic is not None and topic.compacted,
-        has_holes=at is not None and at.has_holes,
-        held_by_transaction=at is not None and bool(lag_records) and at.held_by_transaction,
+        has_holes=oldest_unread_record is not None and oldest_unread_record.has_holes,
+        held_by_transaction=oldest_unread_record is not None
+        and bool(lag_records)
+        and oldest_unread_record.held_by_transaction,
     )

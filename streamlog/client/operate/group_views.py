@@ -287,19 +287,27 @@ class GroupDescription:
     @property
     def lag_records(self) -> int | None:
         """The total lag of all partitions whose lag is known, or None if none is known."""
-        known = [each.lag_records for each in self.partitions if each.lag_records is not None]
-        return sum(known) if known else None
+        known_lags = [
+            partition.lag_records
+            for partition in self.partitions
+            if partition.lag_records is not None
+        ]
+        return sum(known_lags) if known_lags else None
 
     @property
     def lag_is_upper_bound(self) -> bool:
         """Whether `lag_records` may include the offsets of removed or aborted records."""
-        return any(each.lag_is_upper_bound for each in self.partitions)
+        return any(partition.lag_is_upper_bound for partition in self.partitions)
 
     @property
     def lag_seconds(self) -> float | None:
         """The largest lag in seconds of any partition, or None if none is known."""
-        known = [each.lag_seconds for each in self.partitions if each.lag_seconds is not None]
-        return max(known) if known else None
+        known_lags = [
+            partition.lag_seconds
+            for partition in self.partitions
+            if partition.lag_seconds is not None
+        ]
+        return max(known_lags) if known_lags else None
 
 
 class TopicNamesById:
@@ -316,7 +324,7 @@ class TopicNamesById:
         self, partitions: Iterable[pb.GroupPartition]
     ) -> tuple[TopicPartition, ...]:
         """Convert protobuf partitions with topic ids to `TopicPartition`s, sorted by topic and number."""
-        return tuple(sorted(self.topic_partition(each) for each in partitions))
+        return tuple(sorted(self.topic_partition(partition) for partition in partitions))
 
     def topic_partition(self, partition: pb.GroupPartition | pb.GroupOffset) -> TopicPartition:
         return TopicPartition(self[partition.topic_id], partition.partition)
@@ -350,8 +358,8 @@ def member_from_proto(message: pb.MemberDescription, names: TopicNamesById) -> G
         revoking=names.topic_partitions(message.revoking),
         target=names.topic_partitions(message.target),
         held=tuple(
-            dataclass_from_proto(HeldRecords, each, topic=names[each.topic_id])
-            for each in message.held
+            dataclass_from_proto(HeldRecords, held_records, topic=names[held_records.topic_id])
+            for held_records in message.held
         ),
     )
 

@@ -67,7 +67,9 @@ class MessagingAdminMethods:
         request = pb.ListVirtualHostsRequest()
         pages = await self._fetch_messaging_pages(request, pb.ListVirtualHostsResponse)
         return [
-            dataclass_from_proto(VirtualHost, each) for page in pages for each in page.virtual_hosts
+            dataclass_from_proto(VirtualHost, virtual_host)
+            for page in pages
+            for virtual_host in page.virtual_hosts
         ]
 
     async def create_virtual_host(self, name: str) -> bool:
@@ -113,7 +115,7 @@ class MessagingAdminMethods:
         """
         request = pb.ListExchangesRequest(**checked_filters(vhost=vhost, name=name))
         pages = await self._fetch_messaging_pages(request, pb.ListExchangesResponse)
-        return [_exchange_from_proto(each) for page in pages for each in page.exchanges]
+        return [_exchange_from_proto(exchange) for page in pages for exchange in page.exchanges]
 
     async def declare_exchange(
         self,
@@ -189,7 +191,7 @@ class MessagingAdminMethods:
         """
         request = pb.ListMessagingQueuesRequest(**checked_filters(vhost=vhost, name=name))
         pages = await self._fetch_messaging_pages(request, pb.ListMessagingQueuesResponse)
-        return [_queue_from_proto(each) for page in pages for each in page.queues]
+        return [_queue_from_proto(queue) for page in pages for queue in page.queues]
 
     async def declare_messaging_queue(
         self,
@@ -278,7 +280,7 @@ class MessagingAdminMethods:
         """
         request = pb.ListBindingsRequest(**checked_filters(vhost=vhost, kind=kind, name=name))
         pages = await self._fetch_messaging_pages(request, pb.ListBindingsResponse)
-        return [_binding_from_proto(each) for page in pages for each in page.bindings]
+        return [_binding_from_proto(binding) for page in pages for binding in page.bindings]
 
     async def declare_binding(
         self,
@@ -360,9 +362,9 @@ class MessagingAdminMethods:
         pages = await self._fetch_messaging_pages(request, pb.ListConnectionsResponse)
         return ClusterListing(
             tuple(
-                dataclass_from_proto(MessagingConnection, each)
+                dataclass_from_proto(MessagingConnection, connection)
                 for page in pages
-                for each in page.connections
+                for connection in page.connections
             ),
             tuple(node_id for page in pages for node_id in page.unreachable_node_ids),
         )
@@ -400,9 +402,9 @@ class MessagingAdminMethods:
         pages = await self._fetch_messaging_pages(request, pb.ListConsumersResponse)
         return ClusterListing(
             tuple(
-                dataclass_from_proto(MessagingConsumer, each)
+                dataclass_from_proto(MessagingConsumer, consumer)
                 for page in pages
-                for each in page.consumers
+                for consumer in page.consumers
             ),
             tuple(node_id for page in pages for node_id in page.unreachable_node_ids),
         )
@@ -413,12 +415,12 @@ def checked_filters(**filters: str | None) -> dict[str, Any]:
 
     Raises ValueError for an empty string, which would silently match everything.
     """
-    present = {field: value for field, value in filters.items() if value is not None}
-    check_text(**present)
-    for field, value in present.items():
+    given_filters = {field: value for field, value in filters.items() if value is not None}
+    check_text(**given_filters)
+    for field, value in given_filters.items():
         if not value:
             raise ValueError(f"{field} cannot be empty")
-    return present
+    return given_filters
 
 
 def _arguments_to_json(arguments: Mapping[str, Any] | None) -> str:
@@ -432,7 +434,7 @@ def _arguments_to_json(arguments: Mapping[str, Any] | None) -> str:
 
 def _binding_definition(*values: str) -> pb.BindingDefinition:
     """Build a protobuf `BindingDefinition` from strings that are given in the order of its fields."""
-    names = (each.name for each in pb.BindingDefinition.DESCRIPTOR.fields)
+    names = (field.name for field in pb.BindingDefinition.DESCRIPTOR.fields)
     fields = dict(zip(names, values, strict=True))
     check_text(**fields)
     return pb.BindingDefinition(**fields)
@@ -445,24 +447,26 @@ def _problems_from_proto(
 
 
 def _exchange_from_proto(summary: pb.ExchangeSummary) -> Exchange:
-    delayed = summary.delayed if summary.HasField("delayed") else None
+    delayed_count = summary.delayed if summary.HasField("delayed") else None
     arguments = json.loads(summary.arguments_json)
     problems = _problems_from_proto(summary)
     return dataclass_from_proto(
-        Exchange, summary, arguments=arguments, problems=problems, delayed=delayed
+        Exchange, summary, arguments=arguments, problems=problems, delayed=delayed_count
     )
 
 
 def _queue_from_proto(summary: pb.MessagingQueueSummary) -> MessagingQueue:
-    unknown = {name: None for name in _OPTIONAL_COUNT_FIELDS if not summary.HasField(name)}
+    unset_counts = {name: None for name in _OPTIONAL_COUNT_FIELDS if not summary.HasField(name)}
     arguments = json.loads(summary.arguments_json)
     problems = _problems_from_proto(summary)
     return dataclass_from_proto(
-        MessagingQueue, summary, arguments=arguments, problems=problems, **unknown
+        MessagingQueue, summary, arguments=arguments, problems=problems, **unset_counts
     )
 
 
 def _binding_from_proto(summary: pb.BindingSummary) -> MessagingBinding:
-    others = {"owner": summary.owner, "problems": _problems_from_proto(summary)}
+    summary_fields = {"owner": summary.owner, "problems": _problems_from_proto(summary)}
     arguments = json.loads(summary.binding.arguments_json)
-    return dataclass_from_proto(MessagingBinding, summary.binding, arguments=arguments, **others)
+    return dataclass_from_proto(
+        MessagingBinding, summary.binding, arguments=arguments, **summary_fields
+    )

@@ -109,9 +109,13 @@ class MetricHistoryMethods:
         check_text(name=name)
         if not name:
             raise ValueError("name is empty; give the name of a queue")
-        answers = await self._fetch_histories(pb.GetMetricHistoryRequest(queue=name))
+        responses = await self._fetch_histories(pb.GetMetricHistoryRequest(queue=name))
         # An older node does not know the field, and answers with its traffic.
-        return [each for each in _series_from_responses(answers) if each.name.startswith("queue_")]
+        return [
+            series
+            for series in _series_from_responses(responses)
+            if series.name.startswith("queue_")
+        ]
 
     async def topic_rates(self) -> dict[str, TopicRates]:
         """Return the traffic of each topic in the most recent step of 10 s.
@@ -120,12 +124,23 @@ class MetricHistoryMethods:
             The rates by topic name. Topics without traffic are left out.
         """
         rates: dict[str, TopicRates] = {}
-        answers = await self._fetch_histories(pb.GetMetricHistoryRequest(topic_rates=True))
-        for answer in answers.values():
-            for of in answer.topic_rates:
-                row = (of.records_in, of.bytes_in, of.records_out, of.bytes_out)
-                known = rates.get(of.topic)
-                rates[of.topic] = TopicRates(*(map(add, row, astuple(known)) if known else row))
+        responses = await self._fetch_histories(pb.GetMetricHistoryRequest(topic_rates=True))
+        for response in responses.values():
+            for node_rates in response.topic_rates:
+                rate_values = (
+                    node_rates.records_in,
+                    node_rates.bytes_in,
+                    node_rates.records_out,
+                    node_rates.bytes_out,
+                )
+                previous_total = rates.get(node_rates.topic)
+                rates[node_rates.topic] = TopicRates(
+                    *(
+                        map(add, rate_values, astuple(previous_total))
+                        if previous_total
+                        else rate_values
+                    )
+                )
         return rates
 
     async def _fetch_histories(

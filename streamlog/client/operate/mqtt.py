@@ -80,15 +80,21 @@ class MqttAdminMethods(MessagingAdminMethods):
         Returns:
             The bindings, sorted by virtual host.
         """
-        found = []
-        for each in await self.list_bindings(vhost=vhost, kind=TOPIC):
-            state = each.owner, each.problems
-            if (each.source_kind, each.source) == (EXCHANGE, TOPIC_EXCHANGE):
-                topic_filter = filter_of_pattern(each.key)
-                found.append(MqttBinding(each.vhost, topic_filter, each.destination, None, *state))
-            elif (each.destination_kind, each.destination) == (EXCHANGE, TOPIC_EXCHANGE):
-                found.append(MqttBinding(each.vhost, None, None, each.source, *state))
-        return found
+        mqtt_bindings = []
+        for binding in await self.list_bindings(vhost=vhost, kind=TOPIC):
+            owner_and_problems = binding.owner, binding.problems
+            if (binding.source_kind, binding.source) == (EXCHANGE, TOPIC_EXCHANGE):
+                topic_filter = filter_of_pattern(binding.key)
+                mqtt_bindings.append(
+                    MqttBinding(
+                        binding.vhost, topic_filter, binding.destination, None, *owner_and_problems
+                    )
+                )
+            elif (binding.destination_kind, binding.destination) == (EXCHANGE, TOPIC_EXCHANGE):
+                mqtt_bindings.append(
+                    MqttBinding(binding.vhost, None, None, binding.source, *owner_and_problems)
+                )
+        return mqtt_bindings
 
     async def describe_mqtt(self) -> MqttUsage:
         """Report how much the cluster keeps for MQTT clients.
@@ -96,11 +102,14 @@ class MqttAdminMethods(MessagingAdminMethods):
         Returns:
             The totals and their limits.
         """
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             pb.DescribeMqttRequest(), pb.DescribeMqttResponse
         )
-        used, limits = (dict(sorted(each.items())) for each in (answer.used, answer.limits))
-        return dataclass_from_proto(MqttUsage, answer, used=used, limits=limits)
+        usage, limits = (
+            dict(sorted(amounts_by_name.items()))
+            for amounts_by_name in (response.used, response.limits)
+        )
+        return dataclass_from_proto(MqttUsage, response, used=usage, limits=limits)
 
     async def list_mqtt_sessions(
         self,
@@ -128,11 +137,14 @@ class MqttAdminMethods(MessagingAdminMethods):
         return [
             dataclass_from_proto(
                 MqttSession,
-                each,
-                subscriptions={one.topic_filter: one.qos for one in each.subscriptions},
-                **_unset_fields_as_none(each, "expiry_ms", "expires_at_ms"),
+                session,
+                subscriptions={
+                    subscription.topic_filter: subscription.qos
+                    for subscription in session.subscriptions
+                },
+                **_unset_fields_as_none(session, "expiry_ms", "expires_at_ms"),
             )
-            for each in await self._fetch_entries_up_to(
+            for session in await self._fetch_entries_up_to(
                 limit, request, pb.ListMqttSessionsResponse, "sessions"
             )
         ]
@@ -178,17 +190,17 @@ class MqttAdminMethods(MessagingAdminMethods):
         request = pb.ListRetainedMessagesRequest(
             payload_bytes=checked_uint32("payload_bytes", payload_bytes), **filters
         )
-        found = await self._fetch_entries_up_to(
+        messages = await self._fetch_entries_up_to(
             limit, request, pb.ListRetainedMessagesResponse, "messages"
         )
         return [
             dataclass_from_proto(
                 RetainedMessage,
-                each,
-                payload=each.payload,
-                **_unset_fields_as_none(each, "expires_at_ms"),
+                message,
+                payload=message.payload,
+                **_unset_fields_as_none(message, "expires_at_ms"),
             )
-            for each in found
+            for message in messages
         ]
 
     async def delete_retained_messages(
@@ -214,20 +226,20 @@ class MqttAdminMethods(MessagingAdminMethods):
         ).messages
 
     async def _fetch_entries_up_to(
-        self, limit: int | None, request: Any, kind: Any, field: str
+        self, limit: int | None, request: Any, response_class: Any, field: str
     ) -> list[Any]:
         """Fetch pages of a listing until there are `limit` entries, and return those entries.
 
-        `kind` is the class of the responses, and `field` names their list of entries.
+        `response_class` is the class of the responses, and `field` names their list of entries.
         """
-        found: list[Any] = []
+        entries: list[Any] = []
         limit = None if limit is None else checked_uint32("limit", limit)
         while True:
-            page = await self._call_messaging_service(request, kind)
-            found += getattr(page, field)
+            page = await self._call_messaging_service(request, response_class)
+            entries += getattr(page, field)
             request.page_token = page.next_page_token
-            if not request.page_token or (limit is not None and len(found) >= limit):
-                return found[:limit]
+            if not request.page_token or (limit is not None and len(entries) >= limit):
+                return entries[:limit]
 
 
 def _unset_fields_as_none(message: Any, *fields: str) -> dict[str, None]:
@@ -235,9 +247,9 @@ def _unset_fields_as_none(message: Any, *fields: str) -> dict[str, None]:
 
 
 def _check_topic_filter(text: str) -> None:
-    if (meant := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(text)))) != text:
+    if (intended_filter := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(text)))) != text:
         form = "a NATS subject" if text.endswith(">") else "a binding key"
-        raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {meant!r}")
+        raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {intended_filter!r}")
     try:
         pattern_of_filter(text)
     except StreamlogError as error:

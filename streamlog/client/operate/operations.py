@@ -55,8 +55,8 @@ def _checked_node_condition(name: NodeCondition | str) -> NodeCondition:
     try:
         return NodeCondition(name)
     except ValueError:
-        allowed = ", ".join(NodeCondition)
-        raise ValueError(f"condition is {name!r}; allowed are {allowed}") from None
+        allowed_conditions = ", ".join(NodeCondition)
+        raise ValueError(f"condition is {name!r}; allowed are {allowed_conditions}") from None
 
 
 def node_condition_from_proto(number: int) -> NodeCondition:
@@ -336,19 +336,21 @@ class ClusterAdminMethods:
                 forced recovery.
             validate_only: If True, check the request but change nothing.
         """
-        wanted = checked_list("assignments", assignments, "a list of PartitionAssignment")
-        for each in wanted:
-            if not isinstance(each, PartitionAssignment):
-                raise TypeError(f"an assignment is {each!r}; give a PartitionAssignment")
+        checked_assignments = checked_list(
+            "assignments", assignments, "a list of PartitionAssignment"
+        )
+        for assignment in checked_assignments:
+            if not isinstance(assignment, PartitionAssignment):
+                raise TypeError(f"an assignment is {assignment!r}; give a PartitionAssignment")
         await self._metadata.call_any_node(
             pb.MovePartitionsRequest(
                 assignments=[
                     pb.PartitionAssignment(
-                        topic=topic_name(each.topic),
-                        partition=checked_uint32("partition", each.partition),
-                        node_ids=checked_uint32_list("node_ids", each.node_ids),
+                        topic=topic_name(assignment.topic),
+                        partition=checked_uint32("partition", assignment.partition),
+                        node_ids=checked_uint32_list("node_ids", assignment.node_ids),
                     )
-                    for each in wanted
+                    for assignment in checked_assignments
                 ],
                 force=force,
                 validate_only=validate_only,
@@ -374,7 +376,7 @@ class ClusterAdminMethods:
             TopicUnknown: The topic does not exist.
         """
         check_text(topic=topic)
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.SetReplicationFactorRequest(
                 topic=topic,
                 replication_factor=checked_uint32("replication_factor", replication_factor),
@@ -384,8 +386,8 @@ class ClusterAdminMethods:
             idempotent=validate_only,
         )
         return [
-            PartitionAssignment(topic, each.partition, tuple(each.replica_node_ids))
-            for each in answer.topic.partitions
+            PartitionAssignment(topic, partition.partition, tuple(partition.replica_node_ids))
+            for partition in response.topic.partitions
         ]
 
     async def rebalance(
@@ -401,7 +403,7 @@ class ClusterAdminMethods:
             The new nodes of each partition that moves. The list is empty if the cluster is
                 balanced.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.RebalanceRequest(
                 moves_max=checked_uint32("moves_max", moves_max), validate_only=validate_only
             ),
@@ -409,8 +411,8 @@ class ClusterAdminMethods:
             idempotent=validate_only,
         )
         return [
-            PartitionAssignment(each.topic, each.partition, tuple(each.node_ids))
-            for each in answer.assignments
+            PartitionAssignment(assignment.topic, assignment.partition, tuple(assignment.node_ids))
+            for assignment in response.assignments
         ]
 
     async def list_moves(self, *, progress: bool = True) -> list[PartitionMove]:
@@ -423,24 +425,24 @@ class ClusterAdminMethods:
         Returns:
             The moves, sorted by topic and partition.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.ListMovesRequest(), pb.ListMovesResponse, idempotent=True
         )
-        moves = {(each.topic, each.partition): _move_from_proto(each) for each in answer.moves}
-        leaders = dict.fromkeys(
-            each.leader_node_id for each in moves.values() if progress and not each.progress_known
+        moves = {(move.topic, move.partition): _move_from_proto(move) for move in response.moves}
+        leader_node_ids = dict.fromkeys(
+            move.leader_node_id for move in moves.values() if progress and not move.progress_known
         )
-        live = await fetch_live_nodes(self._metadata) if any(leaders) else {}
-        for reported in await asyncio.gather(
+        live_nodes = await fetch_live_nodes(self._metadata) if any(leader_node_ids) else {}
+        for reported_moves in await asyncio.gather(
             *(
                 self._list_moves_at_node(address)
-                for address, node_id in live.items()
-                if node_id in leaders
+                for address, node_id in live_nodes.items()
+                if node_id in leader_node_ids
             )
         ):
             moves |= {
                 key: move
-                for move in reported
+                for move in reported_moves
                 if (key := (move.topic, move.partition)) in moves and move.progress_known
             }
         return [moves[key] for key in sorted(moves)]
@@ -448,12 +450,12 @@ class ClusterAdminMethods:
     async def _list_moves_at_node(self, address: str) -> list[PartitionMove]:
         """Ask one node for the partitions that are being moved. Return [] if it does not answer."""
         try:
-            answer = await self._metadata.connections.to(address).unary(
+            response = await self._metadata.connections.to(address).unary(
                 pb.ListMovesRequest(), pb.ListMovesResponse, PROGRESS_TIMEOUT_MS
             )
         except ClientError:
             return []
-        return [_move_from_proto(each) for each in answer.moves]
+        return [_move_from_proto(move) for move in response.moves]
 
 
 def _move_from_proto(move: pb.PartitionMove) -> PartitionMove:

@@ -25,7 +25,10 @@ async def fetch_partition_bounds(admin: Admin, pairs: Sequence[tuple[str, int]])
     """Look up the start and end offsets of partitions. Raises ClientError or ValueError."""
     starts = await admin.list_offsets(pairs, "earliest")
     ends = await admin.list_offsets(pairs, "latest")
-    return {pair: (start.offset, ends[pair].offset) for pair, start in starts.items()}
+    return {
+        topic_partition: (start.offset, ends[topic_partition].offset)
+        for topic_partition, start in starts.items()
+    }
 
 
 async def bounds_before_open_transactions(admin: Admin, bounds: Bounds) -> Bounds:
@@ -34,13 +37,16 @@ async def bounds_before_open_transactions(admin: Admin, bounds: Bounds) -> Bound
     A consumer that read further would wait for the transaction to end. `bounds` has each partition's
     start and end offsets. Raises ClientError.
     """
-    ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
-    found = await admin._look_up_records(ends, LOOKUP_TIMEOUT_MS)  # noqa: SLF001 - a part of the client
-    readable = dict(bounds)
-    for pair, at in found.items():
-        if at.held_at is not None:
-            readable[pair] = bounds[pair][0], clamp_offset(at.held_at, bounds[pair])
-    return readable
+    ends = {TopicPartition(*topic_partition): end for topic_partition, (_, end) in bounds.items()}
+    records_by_partition = await admin._look_up_records(ends, LOOKUP_TIMEOUT_MS)  # noqa: SLF001 - a part of the client
+    readable_bounds = dict(bounds)
+    for topic_partition, record in records_by_partition.items():
+        if record.held_at is not None:
+            readable_bounds[topic_partition] = (
+                bounds[topic_partition][0],
+                clamp_offset(record.held_at, bounds[topic_partition]),
+            )
+    return readable_bounds
 
 
 async def resolve_position_to_offsets(
@@ -53,20 +59,30 @@ async def resolve_position_to_offsets(
     """
     match place.kind:
         case "start":
-            return {pair: start for pair, (start, _) in bounds.items()}
+            return {topic_partition: start for topic_partition, (start, _) in bounds.items()}
         case "end":
-            return {pair: end for pair, (_, end) in bounds.items()}
+            return {topic_partition: end for topic_partition, (_, end) in bounds.items()}
         case "time":
-            found = await admin.list_offsets(list(bounds), place.number)
+            lookup_results = await admin.list_offsets(list(bounds), place.number)
             # Ignore records that arrived after the ends were looked up.
-            return {pair: clamp_offset(at.offset, bounds[pair]) for pair, at in found.items()}
+            return {
+                topic_partition: clamp_offset(lookup_result.offset, bounds[topic_partition])
+                for topic_partition, lookup_result in lookup_results.items()
+            }
         case "last":
             from streamlog.client.consume.last_records import find_last_records_start
 
-            parts = {TopicPartition(*pair): each for pair, each in bounds.items()}
+            bounds_by_partition = {
+                TopicPartition(*topic_partition): partition_bounds
+                for topic_partition, partition_bounds in bounds.items()
+            }
             async with consumer() as reader:
-                last = await find_last_records_start(reader, parts, place.number)
-            return {(topic, partition): at for (topic, partition), at in last.items()}
+                start_offsets = await find_last_records_start(
+                    reader, bounds_by_partition, place.number
+                )
+            return {
+                (topic, partition): offset for (topic, partition), offset in start_offsets.items()
+            }
         case "offset":
             return dict.fromkeys(bounds, place.number)
 
@@ -87,22 +103,25 @@ def plan_offset_reset(
 
     The new offset is the `wanted` one, clipped to the partition's start and end.
     """
-    committed = committed_offsets(known)
-    owners = {(each.topic, each.partition): each.member_id or None for each in known}
+    current_offsets = committed_offsets(known)
+    owners = {
+        (partition_lag.topic, partition_lag.partition): partition_lag.member_id or None
+        for partition_lag in known
+    }
     rows = []
-    for pair, at in wanted.items():
-        offset = committed.get(pair)
-        new_offset = clamp_offset(at, bounds[pair])
+    for topic_partition, requested_offset in wanted.items():
+        offset = current_offsets.get(topic_partition)
+        new_offset = clamp_offset(requested_offset, bounds[topic_partition])
         rows.append(
             {
-                "topic": pair[0],
-                "partition": pair[1],
-                "member": owners.get(pair),
+                "topic": topic_partition[0],
+                "partition": topic_partition[1],
+                "member": owners.get(topic_partition),
                 "offset": offset,
                 "new_offset": new_offset,
                 "change": None if offset is None else new_offset - offset,
-                "start": bounds[pair][0],
-                "end": bounds[pair][1],
+                "start": bounds[topic_partition][0],
+                "end": bounds[topic_partition][1],
             }
         )
     return rows
@@ -111,7 +130,7 @@ def plan_offset_reset(
 def committed_offsets(known: Iterable[GroupPartitionLag]) -> Offsets:
     """Return the committed offsets of the partitions that have one."""
     return {
-        (each.topic, each.partition): each.committed.offset
-        for each in known
-        if each.committed is not None
+        (partition_lag.topic, partition_lag.partition): partition_lag.committed.offset
+        for partition_lag in known
+        if partition_lag.committed is not None
     }

@@ -29,12 +29,14 @@ async def wait_for_topic_on_all_nodes(
 
     async def is_current(node: NodeConnection) -> bool:
         try:
-            found = await node.unary(
+            response = await node.unary(
                 DescribeTopicRequest(name=name), DescribeTopicResponse, PROPAGATION_TIMEOUT_MS
             )
         except ClientError as error:
             return config is None or not isinstance(error, TopicUnknown)
-        return config is not None and config.items() <= {(e.key, e.value) for e in found.config}
+        return config is not None and config.items() <= {
+            (setting.key, setting.value) for setting in response.config
+        }
 
     nodes = admin._metadata.connections_to_try()  # noqa: SLF001 - this is a part of the client
     with suppress(TimeoutError):

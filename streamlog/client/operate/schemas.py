@@ -301,9 +301,9 @@ class SchemaRegistryMethods:
         )
         call = partial(self._call_registry, request, pb.ListSchemaUsesResponse)
         return [
-            _version_from_proto(each)
+            _version_from_proto(version)
             for page in await fetch_all_pages(request, call)
-            for each in page.versions
+            for version in page.versions
         ]
 
     async def list_subjects(
@@ -323,7 +323,7 @@ class SchemaRegistryMethods:
         request = pb.ListSubjectsRequest(prefix=prefix, include_deleted=include_deleted)
         call = partial(self._call_registry, request, pb.ListSubjectsResponse)
         pages = await fetch_all_pages(request, call)
-        return [_version_from_proto(each) for page in pages for each in page.latest_versions]
+        return [_version_from_proto(version) for page in pages for version in page.latest_versions]
 
     async def list_subject_versions(
         self, subject: str, *, include_deleted: bool = False
@@ -499,10 +499,10 @@ class SchemaRegistryMethods:
             raise
 
 
-def _checked_choice(name: str, value: str, allowed: tuple[str, ...]) -> str:
+def _checked_choice(name: str, value: str, choices: tuple[str, ...]) -> str:
     check_text(**{name: value})
-    if value.upper() not in allowed:
-        raise ValueError(f"{name} is {value[:50]!r}; allowed are {', '.join(allowed)}")
+    if value.upper() not in choices:
+        raise ValueError(f"{name} is {value[:50]!r}; allowed are {', '.join(choices)}")
     return value.upper()
 
 
@@ -527,12 +527,14 @@ def schema_to_proto(schema: SchemaDefinition) -> pb.Schema:
     check_text(text=schema.text)
     schema_type = _TYPE + _checked_choice("schema_type", schema.schema_type, SCHEMA_TYPES)
     message = pb.Schema(schema_type=schema_type, text=schema.text)
-    for each in checked_list("references", schema.references):
-        if not isinstance(each, SchemaReference):
-            raise TypeError(f"a reference is {each!r}; give a SchemaReference")
-        check_text(name=each.name, subject=each.subject)
+    for reference in checked_list("references", schema.references):
+        if not isinstance(reference, SchemaReference):
+            raise TypeError(f"a reference is {reference!r}; give a SchemaReference")
+        check_text(name=reference.name, subject=reference.subject)
         message.references.add(
-            name=each.name, subject=each.subject, version=_checked_version_number(each.version)
+            name=reference.name,
+            subject=reference.subject,
+            version=_checked_version_number(reference.version),
         )
     return message
 
@@ -543,14 +545,25 @@ def _definition_from_proto(schema: pb.Schema) -> SchemaDefinition:
     return SchemaDefinition(schema.text, schema_type, tuple(references))
 
 
-def _version_from_proto(each: pb.SubjectVersion) -> SubjectVersion:
-    return SubjectVersion(each.subject, each.version, each.schema_id, each.deleted)
+def _version_from_proto(subject_version: pb.SubjectVersion) -> SubjectVersion:
+    return SubjectVersion(
+        subject_version.subject,
+        subject_version.version,
+        subject_version.schema_id,
+        subject_version.deleted,
+    )
 
 
 def _registered_schema_from_proto(response: Any) -> RegisteredSchema:
-    each = response.version
+    subject_version = response.version
     schema = _definition_from_proto(response.schema)
-    return RegisteredSchema(each.subject, each.version, each.schema_id, each.deleted, schema)
+    return RegisteredSchema(
+        subject_version.subject,
+        subject_version.version,
+        subject_version.schema_id,
+        subject_version.deleted,
+        schema,
+    )
 
 
 def _config_from_proto(response: Any) -> SubjectConfig:

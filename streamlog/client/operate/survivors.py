@@ -82,9 +82,10 @@ class SurvivorComparison:
         The most complete log comes first. The nodes whose ids are in `passed_over` are left out.
         """
         return [
-            (each, objection)
-            for each in self.replicas_best_first()
-            if each.node_id not in passed_over and (objection := self.reason_not_to_discard(each))
+            (replica, objection)
+            for replica in self.replicas_best_first()
+            if replica.node_id not in passed_over
+            and (objection := self.reason_not_to_discard(replica))
         ]
 
 
@@ -98,7 +99,7 @@ async def find_survivors(
         address: The address of the chosen node, as "host:port".
         ask: A function that makes a dry run at an address. It raises ClientError.
     """
-    chosen = SurvivingReplica(
+    chosen_replica = SurvivingReplica(
         planned.survivor.node_id,
         address,
         planned.end_term,
@@ -106,26 +107,28 @@ async def find_survivors(
         "",
         planned.end_slot,
     )
-    others: list[SurvivingReplica] = []
-    unfit: list[tuple[int, str]] = []
-    silent: list[int] = []
-    members = {member.node_id for member in planned.left_behind}
+    other_replicas: list[SurvivingReplica] = []
+    unfit_nodes: list[tuple[int, str]] = []
+    unresponsive_node_ids: list[int] = []
+    member_node_ids = {member.node_id for member in planned.left_behind}
     answers = await asyncio.gather(
         *(_query_survivor(planned, node, ask) for node in planned.other_nodes)
     )
     for node, answer in zip(planned.other_nodes, answers, strict=True):
         if answer is None:
-            silent.append(node.node_id)
+            unresponsive_node_ids.append(node.node_id)
         elif isinstance(answer, str):
             # Report members only. Other nodes are not expected to have a replica.
-            unfit += [(node.node_id, answer)] if node.node_id in members else []
+            unfit_nodes += [(node.node_id, answer)] if node.node_id in member_node_ids else []
         else:
-            others.append(answer)
-    return SurvivorComparison(chosen, tuple(others), tuple(unfit), tuple(silent))
+            other_replicas.append(answer)
+    return SurvivorComparison(
+        chosen_replica, tuple(other_replicas), tuple(unfit_nodes), tuple(unresponsive_node_ids)
+    )
 
 
 async def _query_survivor(
-    planned: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
+    planned_recovery: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
 ) -> SurvivingReplica | str | None:
     """Make a dry run of a forced recovery on one node, and return that node's replica.
 
@@ -140,12 +143,15 @@ async def _query_survivor(
         if error.reason != "RECOVERY_REFUSED":
             return None
         try:
-            term, end = (int(error.metadata[name]) for name in ("end_term", "end_offset"))
+            term, end_offset = (int(error.metadata[name]) for name in ("end_term", "end_offset"))
             slot = int(error.metadata.get("end_slot", 0))
         except (KeyError, ValueError):
             return error.message
-        return SurvivingReplica(node.node_id, node.address, term, end, error.message, slot)
-    if (recovery.cluster_id, recovery.group_id) != (planned.cluster_id, planned.group_id):
+        return SurvivingReplica(node.node_id, node.address, term, end_offset, error.message, slot)
+    if (recovery.cluster_id, recovery.group_id) != (
+        planned_recovery.cluster_id,
+        planned_recovery.group_id,
+    ):
         return None  # another cluster's node has the address now
     return SurvivingReplica(
         node.node_id, node.address, recovery.end_term, recovery.end_offset, "", recovery.end_slot

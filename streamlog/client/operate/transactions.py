@@ -126,10 +126,14 @@ class TransactionAdminMethods:
             idempotent=True,
             wait_ms=COORDINATOR_WAIT_MS,
         )
-        found = (
-            each for page in await fetch_all_pages(request, call) for each in page.transactions
+        transactions = (
+            transaction
+            for page in await fetch_all_pages(request, call)
+            for transaction in page.transactions
         )
-        return sorted(map(_listing_from_proto, found), key=lambda each: each.transactional_id)
+        return sorted(
+            map(_listing_from_proto, transactions), key=lambda listing: listing.transactional_id
+        )
 
     async def describe_transaction(self, transactional_id: str) -> TransactionDescription:
         """Describe the latest transaction of a transactional id, and its lost ones.
@@ -203,15 +207,15 @@ def _listing_from_proto(summary: pb.TransactionSummary) -> TransactionListing:
     )
 
 
-def _description_from_proto(answer: pb.DescribeTransactionResponse) -> TransactionDescription:
+def _description_from_proto(response: pb.DescribeTransactionResponse) -> TransactionDescription:
     members = tuple(
         dataclass_from_proto(
             TransactionMember,
-            e,
-            first_offset=e.first_offset if e.HasField("first_offset") else None,
+            member,
+            first_offset=member.first_offset if member.HasField("first_offset") else None,
         )
-        for e in answer.members
+        for member in response.members
     )
     return TransactionDescription(
-        _listing_from_proto(answer.transaction), members, answer.unchecked_partition_count
+        _listing_from_proto(response.transaction), members, response.unchecked_partition_count
     )

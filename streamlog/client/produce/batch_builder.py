@@ -116,43 +116,47 @@ class BatchPayloadBuilder:
         content = bytes(batch.content)
         batch.content.clear()
         batch.content_bytes = len(content)
-        compressed: bytes | Awaitable[bytes] = content
+        compressed_content: bytes | Awaitable[bytes] = content
         if self._compressor is not None and len(content) >= COMPRESS_FROM_BYTES:
             try:
-                made = self._compressor.compress(content)
-                compressed = made if isinstance(made, bytes | Awaitable) else b"%b" % made
+                compressor_result = self._compressor.compress(content)
+                compressed_content = (
+                    compressor_result
+                    if isinstance(compressor_result, bytes | Awaitable)
+                    else b"%b" % compressor_result
+                )
             except Exception:
                 log_callback_failure(self._compressor.compress)
-        if isinstance(compressed, bytes):
-            self._set_smaller_payload(batch, content, compressed)
+        if isinstance(compressed_content, bytes):
+            self._set_smaller_payload(batch, content, compressed_content)
             return None
         batch.payload = content
         batch.codec = CODEC_NONE
         batch.is_compressing = True
-        return compressed
+        return compressed_content
 
     async def finish(self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]) -> None:
         """Wait for an asynchronous compression that `prepare` started, and set the batch's payload."""
         content = batch.payload
         assert content is not None
         assert self._compressor is not None
-        compressed = content
+        compressed_content = content
         try:
-            compressed = b"%b" % await compressing
+            compressed_content = b"%b" % await compressing
         except (Exception, asyncio.CancelledError):
             task = asyncio.current_task()
             if task is not None and task.cancelling():
                 raise
             log_callback_failure(self._compressor.compress)
-        self._set_smaller_payload(batch, content, compressed)
+        self._set_smaller_payload(batch, content, compressed_content)
 
     def _set_smaller_payload(
-        self, batch: OutgoingRecordBatch, content: bytes, compressed: bytes
+        self, batch: OutgoingRecordBatch, content: bytes, compressed_content: bytes
     ) -> None:
         """Set a batch's payload to the compressed bytes if they are smaller, or else to `content`."""
-        smaller = len(compressed) < len(content)
-        batch.payload = compressed if smaller else content
-        batch.codec = CODEC_ZSTD if smaller else CODEC_NONE
+        is_smaller = len(compressed_content) < len(content)
+        batch.payload = compressed_content if is_smaller else content
+        batch.codec = CODEC_ZSTD if is_smaller else CODEC_NONE
         batch.is_compressing = False
 
 

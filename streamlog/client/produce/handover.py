@@ -110,10 +110,10 @@ class CrossThreadSendQueue:
 
     async def _wait_until_drained(self) -> None:
         """Wait until the producer has all records that are queued now."""
-        passed = asyncio.Event()
+        drained_event = asyncio.Event()
         with self._room_condition:
-            self._append(passed.set, _ignore_delivery)
-        await passed.wait()
+            self._append(drained_event.set, _ignore_delivery)
+        await drained_event.wait()
 
     async def _fail_remaining(self) -> None:
         """Fail the records that are still queued with ClientClosed, because `close` has timed out."""
@@ -123,22 +123,22 @@ class CrossThreadSendQueue:
         for _, on_delivery in (*self._sends_in_progress, *self._waiting):
             self._report_failure(closed_error("producer"), on_delivery)
 
-    async def _await_and_raise_if_records_lost(self, ending: Awaitable[None]) -> None:
+    async def _await_and_raise_if_records_lost(self, flush_or_close: Awaitable[None]) -> None:
         """Await the producer's `flush` or `close`, and raise RecordsLost if any records have failed.
 
         The error also counts the records that failed in this queue, before they reached the producer.
         """
-        lost = self._failed_record_count
+        lost_record_count = self._failed_record_count
         self._failed_record_count = 0
         first_error = self._first_error
         self._first_error = None
         try:
-            await ending
-        except RecordsLost as others:
-            lost = lost + others.records
-            first_error = first_error or others.first_error
+            await flush_or_close
+        except RecordsLost as producer_error:
+            lost_record_count = lost_record_count + producer_error.records
+            first_error = first_error or producer_error.first_error
         if first_error is not None:
-            raise RecordsLost(lost, first_error)
+            raise RecordsLost(lost_record_count, first_error)
 
     def _start(self) -> None:
         self._task = asyncio.ensure_future(self._hand_over())
@@ -177,7 +177,7 @@ class CrossThreadSendQueue:
             self._first_error = self._first_error or error
 
 
-def _ignore_delivery(place: RecordMetadata | None, error: ClientError | None) -> None:
+def _ignore_delivery(record_metadata: RecordMetadata | None, error: ClientError | None) -> None:
     """Do nothing. This is the delivery callback of the placeholder that a flush or a close queues.
 
     It is called only after the wait for that placeholder has timed out.

@@ -122,8 +122,8 @@ class LeaderStream:
     @property
     def has_backlog(self) -> bool:
         """Whether so many batches are unanswered or queued for this leader that a new one must wait."""
-        unanswered = 0 if self._open_stream is None else len(self._open_stream.unanswered)
-        return unanswered + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
+        unanswered_count = 0 if self._open_stream is None else len(self._open_stream.unanswered)
+        return unanswered_count + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
 
     def take_partitions_to_reroute(self) -> list[PartitionQueue]:
         """Remove and return the partitions that wait for this leader, so that they can be rerouted.
@@ -225,14 +225,18 @@ class LeaderStream:
     # Receiving -----------------------------------------------------------------------------
 
     async def _receive_loop(self, stream: _ProduceCall) -> None:
-        take = partial(self._on_response, stream)
-        why = await receive_until_closed(
-            stream.call, self._connection, ProduceResponse, take, lambda: bool(stream.unanswered)
+        on_response = partial(self._on_response, stream)
+        end_error = await receive_until_closed(
+            stream.call,
+            self._connection,
+            ProduceResponse,
+            on_response,
+            lambda: bool(stream.unanswered),
         )
-        self._on_stream_lost(stream, why)
+        self._on_stream_lost(stream, end_error)
 
     def _on_response(self, stream: _ProduceCall, response: ProduceResponse, _: int) -> None:
-        oldest = next(iter(stream.unanswered), None)
+        oldest_request_id = next(iter(stream.unanswered), None)
         for result in response.results:
             batch = stream.unanswered.pop(result.request_id, None)
             if batch is not None:
@@ -240,7 +244,7 @@ class LeaderStream:
                 self._owner.on_batch_result(batch, result)
         if response.throttled_ms:
             self._owner.on_throttled(self.address, response.throttled_ms)
-        if response.throttled_ms or oldest not in stream.unanswered:
+        if response.throttled_ms or oldest_request_id not in stream.unanswered:
             stream.last_progress_ms = self._clock.monotonic_ms()
         if self._ready_partitions:
             self._sender_wakeup.set()
@@ -255,7 +259,7 @@ class LeaderStream:
         batches = list(stream.unanswered.values())
         stream.unanswered.clear()
         if batches:
-            lost = ConnectionLost(
+            connection_error = ConnectionLost(
                 error.message,
                 reason=error.reason,
                 code=error.code,
@@ -263,5 +267,5 @@ class LeaderStream:
                 indefinite=True,
                 retry_after_ms=error.retry_after_ms,
             )
-            self._owner.on_lost(batches, lost)
+            self._owner.on_lost(batches, connection_error)
         self._sender_wakeup.set()

@@ -72,20 +72,26 @@ class RecordWithIdOrExpiry:
 
     def add_to(self, queue: PartitionQueue, accumulator: BatchAccumulator) -> None:
         """Add the record after all earlier records of the partition. Raises BufferFull."""
-        stamp_ms = accumulator.clock.wall_ms() if self._timestamp_ms is None else self._timestamp_ms
+        timestamp_ms = (
+            accumulator.clock.wall_ms() if self._timestamp_ms is None else self._timestamp_ms
+        )
         batch = queue.open_batch
         if self.record_id:
             accumulator.seal(queue)
-            last = queue.waiting[-1] if queue.waiting else None
-            batch = last if last and last.has_record_ids and last.payload is None else None
-        if batch is None or not self._try_append(batch, stamp_ms, accumulator):
+            last_batch = queue.waiting[-1] if queue.waiting else None
+            batch = (
+                last_batch
+                if last_batch and last_batch.has_record_ids and last_batch.payload is None
+                else None
+            )
+        if batch is None or not self._try_append(batch, timestamp_ms, accumulator):
             accumulator.seal(queue)
-            self._try_append(accumulator.open(queue, stamp_ms), stamp_ms, accumulator)
+            self._try_append(accumulator.open(queue, timestamp_ms), timestamp_ms, accumulator)
             if self.record_id:
                 accumulator.seal(queue)
 
     def _try_append(
-        self, batch: OutgoingRecordBatch, stamp_ms: int, accumulator: BatchAccumulator
+        self, batch: OutgoingRecordBatch, timestamp_ms: int, accumulator: BatchAccumulator
     ) -> bool:
         """Add this record to a batch and return True, or return False if the batch is full.
 
@@ -93,17 +99,17 @@ class RecordWithIdOrExpiry:
         """
         if batch.count == (IDS_PER_BATCH_MAX if self.record_id else RECORDS_MAX):
             return False
-        encoded = self._encode(batch.count, stamp_ms - batch.first_timestamp_ms)
-        size_bytes = len(batch.content) + len(encoded)
+        encoded_record = self._encode(batch.count, timestamp_ms - batch.first_timestamp_ms)
+        size_bytes = len(batch.content) + len(encoded_record)
         if size_bytes > batch.reserved_bytes and not accumulator.grow_batch(batch, size_bytes):
             return False
         if self.on_delivery is not None:
             batch.deliveries = batch.deliveries or []
-            batch.deliveries.append((batch.count, stamp_ms, self.on_delivery))
-        batch.content += encoded
+            batch.deliveries.append((batch.count, timestamp_ms, self.on_delivery))
+        batch.content += encoded_record
         batch.count += 1
         batch.flags |= self._flags
-        batch.max_timestamp_ms = max(batch.max_timestamp_ms, stamp_ms)
+        batch.max_timestamp_ms = max(batch.max_timestamp_ms, timestamp_ms)
         return True
 
     def _encode(self, index: int, delta_ms: int) -> bytes:
@@ -114,7 +120,7 @@ class RecordWithIdOrExpiry:
 def _checked_record_id(record_id: object) -> bytes:
     if not isinstance(record_id, str | BYTES_LIKE):
         raise TypeError(f"record_id is of type {type(record_id).__name__}; give bytes or a str")
-    encoded = record_id.encode() if isinstance(record_id, str) else to_bytes(record_id)
-    if not 1 <= len(encoded) <= ID_BYTES_MAX:
-        raise ValueError(f"record_id has {len(encoded)} bytes; allowed are 1 to {ID_BYTES_MAX}")
-    return encoded
+    encoded_id = record_id.encode() if isinstance(record_id, str) else to_bytes(record_id)
+    if not 1 <= len(encoded_id) <= ID_BYTES_MAX:
+        raise ValueError(f"record_id has {len(encoded_id)} bytes; allowed are 1 to {ID_BYTES_MAX}")
+    return encoded_id

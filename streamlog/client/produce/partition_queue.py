@@ -236,14 +236,16 @@ class PartitionQueue:
         Return the batches that cannot be retried safely, with their errors. Batches whose outcome was
         already reported are dropped. Call this only when no answer is outstanding.
         """
-        order = list(self.in_flight)
+        ordered_batches = list(self.in_flight)
         self.in_flight.clear()
         self.is_recovering = False
-        lost = self._drop_producer_id_if_broken(order)
+        lost_batches = self._drop_producer_id_if_broken(ordered_batches)
         if self.identity is not None:
-            self._clear_unstored_sequences(order)
-        self.waiting.extendleft(reversed([batch for batch in order if not batch.is_resolved]))
-        return lost
+            self._clear_unstored_sequences(ordered_batches)
+        self.waiting.extendleft(
+            reversed([batch for batch in ordered_batches if not batch.is_resolved])
+        )
+        return lost_batches
 
     def take_over_batches(self, old: PartitionQueue) -> list[OutgoingRecordBatch]:
         """Move the waiting batches of a deleted topic's queue to the front of this one.
@@ -251,19 +253,19 @@ class PartitionQueue:
         Return the batches that cannot move: those that the old topic may have stored, and
         conditional appends.
         """
-        moved: list[OutgoingRecordBatch] = []
-        left: list[OutgoingRecordBatch] = []
+        moved_batches: list[OutgoingRecordBatch] = []
+        unmovable_batches: list[OutgoingRecordBatch] = []
         for batch in old.waiting:
             if batch.indefinite or batch.expected_end_offset is not None:
-                left.append(batch)
+                unmovable_batches.append(batch)
                 continue
             batch.queue = self
             batch.base_sequence = NO_SEQUENCE
             batch.frame_header = None
-            moved.append(batch)
+            moved_batches.append(batch)
         old.waiting.clear()
-        self.waiting.extendleft(reversed(moved))
-        return left
+        self.waiting.extendleft(reversed(moved_batches))
+        return unmovable_batches
 
     def _clear_unstored_sequences(self, order: list[OutgoingRecordBatch]) -> None:
         """Take back the sequence numbers of the trailing batches that the leader certainly did not store.
@@ -283,32 +285,32 @@ class PartitionQueue:
                 batch.frame_header = None
 
     def _drop_producer_id_if_broken(
-        self, order: list[OutgoingRecordBatch]
+        self, ordered_batches: list[OutgoingRecordBatch]
     ) -> list[tuple[OutgoingRecordBatch, ClientError]]:
         """Give up the producer id if the oldest failed batch hit a sequence gap or was fenced.
 
         Return the batches that must not be retried under a new id, with their errors.
         """
-        head = next((batch for batch in order if not batch.is_resolved), None)
-        if head is None or not self._needs_new_producer_id(head.last_error):
+        oldest_batch = next((batch for batch in ordered_batches if not batch.is_resolved), None)
+        if oldest_batch is None or not self._needs_new_producer_id(oldest_batch.last_error):
             return []
-        lost: list[tuple[OutgoingRecordBatch, ClientError]] = []
-        order.extend(self.waiting)
+        lost_batches: list[tuple[OutgoingRecordBatch, ClientError]] = []
+        ordered_batches.extend(self.waiting)
         self.waiting.clear()
-        for batch in order:
+        for batch in ordered_batches:
             if batch.is_resolved or batch.base_sequence == NO_SEQUENCE:
                 continue
             batch.identity_resets += 1
             if batch.indefinite or batch.identity_resets > IDENTITY_RESETS_MAX:
-                lost.append((batch, self._sequence_broken_error(batch)))
+                lost_batches.append((batch, self._sequence_broken_error(batch)))
             else:
                 batch.base_sequence = NO_SEQUENCE
                 batch.frame_header = None
         self.identity = None
         self.next_sequence = 0
-        lost_batches = {id(batch) for batch, _ in lost}
-        order[:] = [batch for batch in order if id(batch) not in lost_batches]
-        return lost
+        lost_batch_ids = {id(batch) for batch, _ in lost_batches}
+        ordered_batches[:] = [batch for batch in ordered_batches if id(batch) not in lost_batch_ids]
+        return lost_batches
 
     def _needs_new_producer_id(self, error: ClientError | None) -> bool:
         return error is not None and error.reason in (

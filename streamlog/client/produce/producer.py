@@ -378,8 +378,8 @@ class Producer:
             return
         try:
             await self.close(CLOSE_AFTER_ERROR_MS)
-        except RecordsLost as lost:
-            error.add_note(str(lost))
+        except RecordsLost as close_error:
+            error.add_note(str(close_error))
 
     def __del__(self) -> None:
         """Report unacknowledged records to the event loop if the producer was never closed."""
@@ -387,10 +387,10 @@ class Producer:
         self._loop = None
         if loop is None or self._closed:
             return
-        lost = self.unacknowledged_records + self._sender.lost_records.records
-        if lost:
+        lost_record_count = self.unacknowledged_records + self._sender.lost_records.records
+        if lost_record_count:
             message = (
-                f"a Producer was not closed, and {lost} of its records were not acknowledged;"
+                f"a Producer was not closed, and {lost_record_count} of its records were not acknowledged;"
                 " await producer.flush(), or leave its `async with` block"
             )
             loop.call_exception_handler({"message": message})
@@ -486,7 +486,7 @@ class Producer:
         """
         if self._tracing is not None and self._tracing.is_untraced(headers):
             with self._tracing.send_span(topic, headers) as span:
-                place = await Producer.send(
+                record_metadata = await Producer.send(
                     self,
                     topic,
                     value,
@@ -497,7 +497,7 @@ class Producer:
                     record_id=record_id,
                     expires_at_ms=expires_at_ms,
                 )
-                return span.stored(place)
+                return span.stored(record_metadata)
         if type(timestamp_ms) is int and not PLAUSIBLE_FROM_MS <= timestamp_ms < PLAUSIBLE_UNTIL_MS:
             check_timestamp_unit(timestamp_ms, self._accumulator.clock.wall_ms())
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
@@ -505,9 +505,9 @@ class Producer:
         if self._has_serializer:
             key, value = self._serialize(key, value)
         if record_id is not None or expires_at_ms is not None:
-            deliver = partial(_complete_future, future)
+            on_delivery = partial(_complete_future, future)
             record = RecordWithIdOrExpiry(
-                value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, deliver
+                value, key, headers, timestamp_ms, partition, record_id, expires_at_ms, on_delivery
             )
             await self._send_when_room(partial(writer.send_with_id_or_expiry, record))
             return await future
@@ -720,10 +720,10 @@ class Producer:
                 if not count % YIELD_EVERY_RECORDS:
                     await asyncio.sleep(0)
         except Exception as error:
-            where = f"record {count}"
+            record_description = f"record {count}"
             if not self._sender.is_transactional:
-                where += "; those before it were taken"
-            raise with_failed_record_note(error, where) from error.__cause__
+                record_description += "; those before it were taken"
+            raise with_failed_record_note(error, record_description) from error.__cause__
         return count
 
     async def _send_one(self, writer: TopicWriter | UnloadedTopicBuffer, record: Sendable) -> None:
@@ -817,15 +817,18 @@ class Producer:
         records = checked_list("records", records)
         if not 1 <= len(records) <= RECORDS_MAX:
             raise ValueError(f"{len(records)} records; a batch has 1 to {RECORDS_MAX}")
-        common = [] if headers is None else header_pairs(headers)
+        common_headers = [] if headers is None else header_pairs(headers)
         append = partial(self._append_batch, topic, partition, expected_end_offset)
         if self._tracing is None:
-            return await append(records, common)
-        with self._tracing.send_span(topic, common) as span:
+            return await append(records, common_headers)
+        with self._tracing.send_span(topic, common_headers) as span:
             span.counted(len(records))
-            lists = not self._has_serializer
-            with_context = (span.record(each, lists=lists, common=common) for each in records)
-            return span.stored(await append(with_context, []))
+            should_unpack_lists = not self._has_serializer
+            traced_records = (
+                span.record(record, lists=should_unpack_lists, common=common_headers)
+                for record in records
+            )
+            return span.stored(await append(traced_records, []))
 
     async def _append_batch(
         self,
@@ -833,7 +836,7 @@ class Producer:
         partition: int,
         expected_end_offset: int | None,
         records: Iterable[Sendable],
-        common: list[tuple[str, bytes | None]],
+        common_headers: list[tuple[str, bytes | None]],
     ) -> RecordMetadata:
         writer = await self.writer(topic)
         clock = self._environment.clock
@@ -844,22 +847,22 @@ class Producer:
             batch.expected_end_offset = checked_int(
                 "expected_end_offset", expected_end_offset, 0, OFFSET_MAX
             )
-        count = 0
+        record_count = 0
         try:
             for record in records:
-                add_record(batch, self._serialized_parts(record), common)
-                count += 1
+                add_record(batch, self._serialized_parts(record), common_headers)
+                record_count += 1
         except Exception as error:
             raise with_failed_record_note(
-                error, f"record {count}; none was taken"
+                error, f"record {record_count}; none was taken"
             ) from error.__cause__
         future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
-        deliver = partial(_complete_future, future)
-        batch.deliveries = [(0, batch.first_timestamp_ms, deliver)]
+        on_delivery = partial(_complete_future, future)
+        batch.deliveries = [(0, batch.first_timestamp_ms, on_delivery)]
         batch.callbacks_cover_batch = True
         size_bytes = len(batch.content)
         if size_bytes > BATCH_CONTENT_BYTES_MAX:
-            raise batch_too_large_error(count, size_bytes)
+            raise batch_too_large_error(record_count, size_bytes)
 
         def adopt() -> None:
             self._check_open()
@@ -981,12 +984,12 @@ class Producer:
         if not batches:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        left = len(batches)
+        unresolved_count = len(batches)
 
         def resolved() -> None:
-            nonlocal left
-            left -= 1
-            if left == 0 and not future.done():
+            nonlocal unresolved_count
+            unresolved_count -= 1
+            if unresolved_count == 0 and not future.done():
                 future.set_result(None)
 
         for batch in batches:
@@ -1016,14 +1019,16 @@ class Producer:
         self._topics.on_batch_sealed(queue)
         self._sender.on_batch_sealed(queue)
 
-    def _make_writer(self, view: CachedTopic) -> TopicWriter:
-        first = int(self._environment.random.random() * max(1, len(view.partitions)))
+    def _make_writer(self, cached_topic: CachedTopic) -> TopicWriter:
+        first_sticky_partition = int(
+            self._environment.random.random() * max(1, len(cached_topic.partitions))
+        )
         return TopicWriter(
-            view,
+            cached_topic,
             self._accumulator,
             self._make_partition_queue,
             self._partitioner,
-            first,
+            first_sticky_partition,
             self._loop_guard,
         )
 
@@ -1062,8 +1067,8 @@ def _complete_future(
     if future.done():
         return  # the caller was cancelled
     if error is not None:
-        refused = error.__cause__ if isinstance(error, RecordRejected) else None
-        future.set_exception(refused or error)  # Raise an argument's original error.
+        rejection_cause = error.__cause__ if isinstance(error, RecordRejected) else None
+        future.set_exception(rejection_cause or error)  # Raise an argument's original error.
     else:
         assert metadata is not None
         future.set_result(metadata)

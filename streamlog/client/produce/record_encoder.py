@@ -180,11 +180,11 @@ def encode_record(
 
 def wrong_type_error(key: object, value: object) -> TypeError:
     """Return the error for a key or value that is not bytes, naming which one it is."""
-    part, what = ("value", value) if value is not None else ("key", key)
+    part_name, invalid_object = ("value", value) if value is not None else ("key", key)
     if isinstance(value, BYTES_LIKE):
-        part = "key"
-        what = key
+        part_name = "key"
+        invalid_object = key
     return TypeError(
-        f"the {part} is of type {type(what).__name__}; give bytes or None, or give the producer a"
-        f" {part}_serializer"
+        f"the {part_name} is of type {type(invalid_object).__name__}; give bytes or None, or give the producer a"
+        f" {part_name}_serializer"
     )

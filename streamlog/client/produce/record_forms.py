@@ -33,8 +33,8 @@ def unpack_record(record: Sendable, *, lists: bool) -> RecordParts:
         return RecordParts(record)
     if not 2 <= len(record) <= 4:
         raise TypeError(f"a {type(record).__name__} of {len(record)}; give {_TUPLE_FORMS_TEXT}")
-    key, value, *rest = record
-    return RecordParts(value, key, *rest)
+    key, value, *optional_fields = record
+    return RecordParts(value, key, *optional_fields)
 
 
 def with_failed_record_note(error: Exception, where: str) -> Exception:

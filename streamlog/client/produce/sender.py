@@ -287,19 +287,19 @@ class ProducerSender:
             self._report_batch_outcome(
                 batch, result.base_offset, result.append_time_ms, result.offsets
             )
-            due = queue.on_stored(batch)
+            should_retry = queue.on_stored(batch)
         else:
             error = with_topic_name(error_from_proto(result.error), queue.topic)
             if error.reason == Reason.DUPLICATE_SEQUENCE.name:
                 # The batch is older than the leader's window of five, so its offset is unknown.
                 self._report_batch_outcome(batch, -1)
-                due = queue.on_stored(batch)
+                should_retry = queue.on_stored(batch)
             else:
                 if not self._may_retry(batch, error):
                     error.indefinite = error.indefinite or batch.indefinite
                     self._report_batch_outcome(batch, error=error)
-                due = queue.on_failed(batch, error)
-        if due:
+                should_retry = queue.on_failed(batch, error)
+        if should_retry:
             self._retry_partition(queue)
         else:
             self.submit_if_ready(queue)
@@ -315,8 +315,8 @@ class ProducerSender:
 
     def on_lost(self, batches: Sequence[OutgoingRecordBatch], error: ClientError) -> None:
         """Retry batches whose stream ended without a result."""
-        due = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
-        for queue in due:
+        queues_to_retry = [batch.queue for batch in batches if batch.queue.on_failed(batch, error)]
+        for queue in queues_to_retry:
             self._retry_partition(queue)
 
     def on_leader_unreachable(self, queues: Sequence[PartitionQueue], error: ClientError) -> None:
@@ -355,10 +355,10 @@ class ProducerSender:
     def _retry_partition(self, queue: PartitionQueue) -> None:
         # Batches with ids raise the epoch of their partition only.
         identity = queue.identity and queue.identity._replace(producer_epoch=0)
-        lost = queue.recover()
+        lost_batches = queue.recover()
         if queue.identity is None and identity is not None and self._producer_identity == identity:
             self._producer_identity = None  # No partition may start under an id that lost a batch.
-        for batch, error in lost:
+        for batch, error in lost_batches:
             self._report_batch_outcome(batch, error=error)
         if not queue.waiting:
             self.submit_if_ready(queue)
@@ -386,12 +386,12 @@ class ProducerSender:
             return
         queue.blocked = True
         delay_ms = max(queue.backoff.next_delay_ms(), error.retry_after_ms)
-        handle = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_backoff, queue)
+        timer = asyncio.get_running_loop().call_later(delay_ms / 1000, self._end_backoff, queue)
         if error.reason in _BUSY_REASONS:
-            self._partitions_in_backoff[queue] = (handle, None)
+            self._partitions_in_backoff[queue] = (timer, None)
         else:
-            failed = self._metadata.leader_address(queue.topic_id, queue.partition)
-            self._partitions_in_backoff[queue] = (handle, failed or "")
+            failed_leader_address = self._metadata.leader_address(queue.topic_id, queue.partition)
+            self._partitions_in_backoff[queue] = (timer, failed_leader_address or "")
             self._metadata.request_refresh()
 
     def _end_backoff(self, queue: PartitionQueue) -> None:
@@ -405,28 +405,28 @@ class ProducerSender:
         for queue in [*self._partitions_in_backoff, *self._leaderless_partitions]:
             if denial := self._metadata.access_error(queue.topic):
                 self._fail_waiting_batches(queue, denial)
-        waiting_for_leader = False
-        for queue, (_, failed) in list(self._partitions_in_backoff.items()):
-            if failed is None:
+        is_waiting_for_leader = False
+        for queue, (_, failed_leader_address) in list(self._partitions_in_backoff.items()):
+            if failed_leader_address is None:
                 continue
             address = self._metadata.leader_address(queue.topic_id, queue.partition)
-            if address not in (None, failed):
+            if address not in (None, failed_leader_address):
                 self._end_backoff(queue)
             else:
-                waiting_for_leader = True
+                is_waiting_for_leader = True
         for stream in list(self._streams.values()):
             for queue in stream.take_partitions_to_reroute():
                 self.submit_if_ready(queue)  # The leader may have changed.
-        leaderless = list(self._leaderless_partitions)
+        leaderless_queues = list(self._leaderless_partitions)
         self._leaderless_partitions = {}
-        for queue in leaderless:
+        for queue in leaderless_queues:
             error = self._metadata.topic_error(queue.topic)
             if error is not None and not error.retriable:
                 self._fail_if_topic_stays_unknown(queue, error)
             self.submit_if_ready(
                 queue
             )  # If there is still no leader, the partition is queued again.
-        if waiting_for_leader:
+        if is_waiting_for_leader:
             self._metadata.request_refresh()
 
     def _fail_if_topic_stays_unknown(self, queue: PartitionQueue, error: ClientError) -> None:
@@ -463,9 +463,9 @@ class ProducerSender:
         self.submit_if_ready(successor)
 
     def _fail_waiting_batches(self, queue: PartitionQueue, error: ClientError) -> None:
-        waiting = list(queue.waiting)
+        waiting_batches = list(queue.waiting)
         queue.waiting.clear()
-        for batch in waiting:
+        for batch in waiting_batches:
             self._report_batch_outcome(batch, error=copy_error(error, indefinite=batch.indefinite))
 
     # Payloads --------------------------------------------------------------------------------
@@ -476,9 +476,9 @@ class ProducerSender:
             self._tasks.start(self._finish_compression(batch, awaitable))
 
     async def _finish_compression(
-        self, batch: OutgoingRecordBatch, compressing: Awaitable[bytes]
+        self, batch: OutgoingRecordBatch, pending_compression: Awaitable[bytes]
     ) -> None:
-        await self._payload_builder.finish(batch, compressing)
+        await self._payload_builder.finish(batch, pending_compression)
         self.submit_if_ready(batch.queue)
 
     # Tasks -----------------------------------------------------------------------------------
@@ -577,16 +577,18 @@ class ProducerSender:
         if error is not None and not batch.callbacks_cover_batch and len(deliveries) < batch.count:
             self.count_lost_records(batch.count - len(deliveries), error)
         queue = batch.queue
-        for index, timestamp_ms, deliver in deliveries:
+        for index, timestamp_ms, on_delivery in deliveries:
             if error is not None:
-                call_and_log_errors(deliver, None, error)
+                call_and_log_errors(on_delivery, None, error)
             else:
                 offset = base_offset + index if base_offset >= 0 else -1
                 if offsets:
                     offset = offsets[index]
-                stamp_ms = append_time_ms if append_time_ms > 0 else timestamp_ms
-                place = RecordMetadata(queue.topic, queue.partition, offset, stamp_ms)
-                call_and_log_errors(deliver, place, None)
+                stored_timestamp_ms = append_time_ms if append_time_ms > 0 else timestamp_ms
+                record_metadata = RecordMetadata(
+                    queue.topic, queue.partition, offset, stored_timestamp_ms
+                )
+                call_and_log_errors(on_delivery, record_metadata, None)
         for waiter in batch.waiters or ():
             waiter()
         batch.waiters = batch.deliveries = None

@@ -92,9 +92,9 @@ class TopicWriter:
         If the topic was recreated, return the old topic's partition queues, and otherwise []. The caller
         must move their waiting batches to the new topic's queues.
         """
-        abandoned: list[PartitionQueue] = []
+        abandoned_queues: list[PartitionQueue] = []
         if view.topic_id != self.topic_id:
-            abandoned = self._queues
+            abandoned_queues = self._queues
             self._queues = []
             self.topic_id = view.topic_id
         while len(self._queues) < len(view.partitions):
@@ -102,8 +102,8 @@ class TopicWriter:
         if not self._queues:
             message = f"topic {view.name} has no partitions yet"
             raise ClientError(message, reason=Reason.LEADER_NOT_AVAILABLE.name, retriable=True)
-        for old, new in zip(abandoned, self._queues, strict=False):
-            old.successor = new
+        for old_queue, new_queue in zip(abandoned_queues, self._queues, strict=False):
+            old_queue.successor = new_queue
         self.retention_ms = view.retention_ms
         content_bytes_max = _content_bytes_max(view)
         for queue in self._queues:
@@ -111,7 +111,7 @@ class TopicWriter:
         self._queues_for_keyed_records = tuple(self._queues[: view.routing_partitions])
         self._sticky_partition %= len(self._queues)
         self._sticky_queue = self._queues[self._sticky_partition]
-        return abandoned
+        return abandoned_queues
 
     @property
     def queues(self) -> list[PartitionQueue]:
@@ -200,11 +200,11 @@ class TopicWriter:
             if header_part:
                 offset_part = header_part + offset_part
             if timestamp_ms is None:
-                tail = batch.default_timestamp_field
+                timestamp_part = batch.default_timestamp_field
             elif timestamp_ms == batch.first_timestamp_ms:
-                tail = b""
+                timestamp_part = b""
             else:
-                tail = timestamp_field(timestamp_ms - batch.first_timestamp_ms)
+                timestamp_part = timestamp_field(timestamp_ms - batch.first_timestamp_ms)
             try:
                 if (
                     key is None
@@ -213,21 +213,23 @@ class TopicWriter:
                     and not header_part
                 ):
                     value_length = VARINTS[size]
-                    encoded = b"\x0a%b\x12%b%b%b%b" % (
-                        VARINTS[1 + len(value_length) + size + len(offset_part) + len(tail)],
+                    encoded_record = b"\x0a%b\x12%b%b%b%b" % (
+                        VARINTS[
+                            1 + len(value_length) + size + len(offset_part) + len(timestamp_part)
+                        ],
                         value_length,
                         value,
                         offset_part,
-                        tail,
+                        timestamp_part,
                     )
                 else:
-                    encoded = encode_record(key, value, tail, offset_part)
+                    encoded_record = encode_record(key, value, timestamp_part, offset_part)
             except TypeError:
                 raise wrong_type_error(key, value) from None
-            size_bytes = len(batch.content) + len(encoded)
+            size_bytes = len(batch.content) + len(encoded_record)
             if size_bytes > batch.reserved_bytes:
-                if len(encoded) > BATCH_CONTENT_BYTES_MAX:
-                    raise batch_too_large_error(1, len(encoded))
+                if len(encoded_record) > BATCH_CONTENT_BYTES_MAX:
+                    raise batch_too_large_error(1, len(encoded_record))
                 if not self._accumulator.grow_batch(batch, size_bytes):
                     self._accumulator.seal(queue)
                     if key is None and partition is None:
@@ -236,17 +238,17 @@ class TopicWriter:
                         )  # Records without a key may have a new partition now.
                     continue
             break
-        stamp_ms = batch.default_timestamp_ms if timestamp_ms is None else timestamp_ms
+        record_timestamp_ms = batch.default_timestamp_ms if timestamp_ms is None else timestamp_ms
         if on_delivery is not None:
             if not callable(on_delivery):
                 check_functions(on_delivery=on_delivery)
             if batch.deliveries is None:
                 batch.deliveries = []
-            batch.deliveries.append((index, stamp_ms, on_delivery))
-        batch.content += encoded
+            batch.deliveries.append((index, record_timestamp_ms, on_delivery))
+        batch.content += encoded_record
         batch.count = index + 1
-        if stamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() is slower
-            batch.max_timestamp_ms = stamp_ms
+        if record_timestamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() is slower
+            batch.max_timestamp_ms = record_timestamp_ms
 
     def send_with_id_or_expiry(self, record: RecordWithIdOrExpiry) -> None:
         """Add a record that has a deduplication id or an expiry time to a batch of its partition."""
@@ -277,20 +279,22 @@ class TopicWriter:
         if compiled.codec is None or get_ident() != self._loop_guard.thread:
             return start
         # A custom partitioner must be called once per record, and may have side effects.
-        keyed = self._queues_for_keyed_records if self._partitioner is crc32 else ()
+        keyed_record_queues = self._queues_for_keyed_records if self._partitioner is crc32 else ()
         now_ms = self._accumulator.clock.wall_ms()
         return compiled.codec.append_records(
-            records, start, stop, self._sticky_queue, keyed, crc32, now_ms
+            records, start, stop, self._sticky_queue, keyed_record_queues, crc32, now_ms
         )
 
     def _choose_sticky_partition(self) -> None:
         """Switch the partition for records without a key to the least busy of the next few partitions."""
-        count = len(self._queues)
-        best = min(
-            range(1, min(_STICKY_CANDIDATES_MAX, count) + 1),
-            key=lambda step: len(self._queues[(self._sticky_partition + step) % count].waiting),
+        partition_count = len(self._queues)
+        best_step = min(
+            range(1, min(_STICKY_CANDIDATES_MAX, partition_count) + 1),
+            key=lambda step: len(
+                self._queues[(self._sticky_partition + step) % partition_count].waiting
+            ),
         )
-        self._sticky_partition = (self._sticky_partition + best) % count
+        self._sticky_partition = (self._sticky_partition + best_step) % partition_count
         self._sticky_queue = self._queues[self._sticky_partition]
 
     def on_batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:

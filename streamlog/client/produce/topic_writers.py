@@ -69,9 +69,9 @@ class TopicWriters:
 
         Raises TypeError or ValueError for an invalid name.
         """
-        unloaded = self._unloaded_topics.get(topic_name(topic))
-        if unloaded is None:
-            unloaded = self._unloaded_topics[topic] = UnloadedTopicBuffer(
+        topic_buffer = self._unloaded_topics.get(topic_name(topic))
+        if topic_buffer is None:
+            topic_buffer = self._unloaded_topics[topic] = UnloadedTopicBuffer(
                 topic,
                 metadata=self._metadata,
                 accumulator=self._accumulator,
@@ -81,18 +81,18 @@ class TopicWriters:
                 lose=self._count_lost_records,
                 place_of=self._writer_or_buffer_for,
             )
-            self._tasks.start(self._load_topic(unloaded))
-        return unloaded
+            self._tasks.start(self._load_topic(topic_buffer))
+        return topic_buffer
 
     @property
     def records_awaiting_metadata(self) -> int:
         """The number of records that are buffered until their topics' metadata arrives."""
-        return sum(unloaded.records for unloaded in self._unloaded_topics.values())
+        return sum(topic_buffer.records for topic_buffer in self._unloaded_topics.values())
 
     async def wait_for_buffered_records(self) -> None:
         """Wait until each record that now waits for its topic's metadata is in a batch or has failed."""
-        for unloaded in list(self._unloaded_topics.values()):
-            await unloaded.wait_for_buffered_records()
+        for topic_buffer in list(self._unloaded_topics.values()):
+            await topic_buffer.wait_for_buffered_records()
 
     def refuse_new_records(self, error: ClientError) -> None:
         """Make the writers of loaded topics refuse new records with this error."""
@@ -102,10 +102,10 @@ class TopicWriters:
 
     def fail(self, error: ClientError) -> None:
         """Refuse new records with `error`, and fail those that wait for their topic's metadata."""
-        for unloaded in self._unloaded_topics.values():
-            if unloaded.writer is not None:
-                unloaded.writer.closed_error = error
-            unloaded.fail_all(error)
+        for topic_buffer in self._unloaded_topics.values():
+            if topic_buffer.writer is not None:
+                topic_buffer.writer.closed_error = error
+            topic_buffer.fail_all(error)
         self.refuse_new_records(error)
 
     async def close(self, error: ClientError) -> None:
@@ -115,12 +115,12 @@ class TopicWriters:
 
     def apply_new_metadata(self) -> list[PartitionQueue]:
         """Apply new metadata to all writers, and return the old queues of recreated topics."""
-        abandoned: list[PartitionQueue] = []
+        abandoned_queues: list[PartitionQueue] = []
         for writer in self._all_writers():
-            view = self._metadata.known_topic(writer.topic)
-            if view is not None and view.partitions:
-                abandoned += writer.bind(view)
-        return abandoned
+            cached_topic = self._metadata.known_topic(writer.topic)
+            if cached_topic is not None and cached_topic.partitions:
+                abandoned_queues += writer.bind(cached_topic)
+        return abandoned_queues
 
     def on_batch_sealed(self, queue: PartitionQueue) -> None:
         """Notify the topic's writer of a completed batch, and check the batch's newest timestamp.
@@ -155,8 +155,8 @@ class TopicWriters:
             )
 
     def _all_writers(self) -> list[TopicWriter]:
-        handed = (unloaded.writer for unloaded in self._unloaded_topics.values())
-        return [*self.known.values(), *(writer for writer in handed if writer is not None)]
+        buffer_writers = (topic_buffer.writer for topic_buffer in self._unloaded_topics.values())
+        return [*self.known.values(), *(writer for writer in buffer_writers if writer is not None)]
 
     def _writer_or_buffer_for(self, topic: str) -> TopicWriter | UnloadedTopicBuffer:
         """Return the topic's writer, or the buffer that takes its records until its metadata arrives.

@@ -100,7 +100,7 @@ class UnloadedTopicBuffer:
     @property
     def records(self) -> int:
         """The number of records that wait for the topic's metadata."""
-        return sum(waiting.records for waiting in self._waiting)
+        return sum(entry.records for entry in self._waiting)
 
     def send_nowait(
         self,
@@ -183,10 +183,10 @@ class UnloadedTopicBuffer:
     async def wait_for_buffered_records(self) -> None:
         """Wait until each record that is buffered now has reached the topic's writer or has failed."""
         if self._waiting:
-            last = self._waiting[-1]
-            if last.ended is None:
-                last.ended = asyncio.get_running_loop().create_future()
-            await asyncio.shield(last.ended)
+            last_entry = self._waiting[-1]
+            if last_entry.ended is None:
+                last_entry.ended = asyncio.get_running_loop().create_future()
+            await asyncio.shield(last_entry.ended)
 
     def fail_all(self, error: ClientError) -> None:
         """Fail all records that wait for the topic's metadata, and buffer no more."""
@@ -230,13 +230,13 @@ class UnloadedTopicBuffer:
     async def _hand_over(self, writer: TopicWriter) -> None:
         count = 0
         while self._waiting:
-            waiting = self._pop_entry()
-            self._accumulator.give(waiting.size_bytes)
-            self._accumulator.replayed_record_accepted_ms = waiting.since_ms
+            entry = self._pop_entry()
+            self._accumulator.give(entry.size_bytes)
+            self._accumulator.replayed_record_accepted_ms = entry.since_ms
             try:
-                waiting.send(writer)
+                entry.send(writer)
             except Exception as error:  # The partitioner failed, or an argument is invalid.
-                waiting.fail(as_client_error(error))
+                entry.fail(as_client_error(error))
             finally:
                 self._accumulator.replayed_record_accepted_ms = None
             count += 1
@@ -254,15 +254,15 @@ class UnloadedTopicBuffer:
         self._waiting.append(_EntryAwaitingMetadata(now_ms, records, size_bytes, send, fail))
 
     def _fail_oldest_entry(self, error: ClientError) -> None:
-        waiting = self._pop_entry()
-        self._accumulator.give(waiting.size_bytes)
-        waiting.fail(error)
+        entry = self._pop_entry()
+        self._accumulator.give(entry.size_bytes)
+        entry.fail(error)
 
     def _pop_entry(self) -> _EntryAwaitingMetadata:
-        waiting = self._waiting.popleft()
-        if waiting.ended is not None and not waiting.ended.done():
-            waiting.ended.set_result(None)
-        return waiting
+        entry = self._waiting.popleft()
+        if entry.ended is not None and not entry.ended.done():
+            entry.ended.set_result(None)
+        return entry
 
     def _report_failure(self, on_delivery: DeliveryCallback | None, error: ClientError) -> None:
         if on_delivery is None:

@@ -232,15 +232,15 @@ class QueueAdminMethods:
 
         Raises QueueExists if a queue of that name already reads other topics.
         """
-        topics = list(dict.fromkeys(each.topic for each in request.definition.bindings))
+        topics = list(dict.fromkeys(binding.topic for binding in request.definition.bindings))
         with suppress(QueueUnknown):
-            existing = await self.describe_queue(request.queue)
-            if {each.topic for each in existing.bindings} != set(topics):
-                why = f"queue {request.queue!r} exists already, and reads other topics"
-                raise local_error(Reason.QUEUE_EXISTS, why)
+            existing_queue = await self.describe_queue(request.queue)
+            if {binding.topic for binding in existing_queue.bindings} != set(topics):
+                error_message = f"queue {request.queue!r} exists already, and reads other topics"
+                raise local_error(Reason.QUEUE_EXISTS, error_message)
         for validate_only in (True, False):
-            for each in topics:
-                await self._create_missing_topic(each, partitions, {}, validate_only=validate_only)
+            for topic in topics:
+                await self._create_missing_topic(topic, partitions, {}, validate_only=validate_only)
 
     async def _create_missing_topic(
         self, name: str, partitions: int, config: dict[str, str], *, validate_only: bool = False
@@ -365,8 +365,8 @@ class QueueAdminMethods:
         """
         check_text(prefix=prefix)
         request = pb.ListQueuesRequest(prefix=prefix)
-        answer = await call_queue_service(self._metadata, request, pb.ListQueuesResponse)
-        return [_description_from_proto(each) for each in answer.queues]
+        response = await call_queue_service(self._metadata, request, pb.ListQueuesResponse)
+        return [_description_from_proto(queue) for queue in response.queues]
 
 
 async def validate_queue(
@@ -386,9 +386,9 @@ async def validate_queue(
 def _queue_definition(
     topic: str | None, bindings: object, settings: object, labels: object
 ) -> pb.QueueDefinition:
-    every = ([] if topic is None else [Binding(topic)]) + checked_list("bindings", bindings)
+    all_bindings = ([] if topic is None else [Binding(topic)]) + checked_list("bindings", bindings)
     return pb.QueueDefinition(
-        bindings=map(binding_to_proto, every),
+        bindings=map(binding_to_proto, all_bindings),
         settings=arguments.checked_settings(settings),
         labels=arguments.checked_settings(labels),
     )

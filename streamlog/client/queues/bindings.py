@@ -87,7 +87,7 @@ class Binding:
         check_text(topic=self.topic, key=self.key)
         for name in _CONDITION_LISTS:
             conditions = tuple(checked_list(name, getattr(self, name)))
-            if not all(isinstance(each, HeaderCondition) for each in conditions):
+            if not all(isinstance(condition, HeaderCondition) for condition in conditions):
                 raise TypeError(f"{name} is {conditions!r}; give a list of HeaderCondition")
             object.__setattr__(self, name, conditions)
 
@@ -98,12 +98,12 @@ def binding_to_proto(binding: Binding) -> pb.Binding:
         raise TypeError(f"a binding is {binding!r}; give a Binding")
     message = pb.Binding(topic=binding.topic, filter={"key_pattern": binding.key})
     for name in _CONDITION_LISTS:
-        for each in getattr(binding, name):
-            bounds = pb.NumberRange(least=each.least, most=each.most)
+        for condition in getattr(binding, name):
+            bounds = pb.NumberRange(least=condition.least, most=condition.most)
             getattr(message.filter, name).add(
-                name=each.name,
-                equals=each.equals,
-                prefix=each.prefix,
+                name=condition.name,
+                equals=condition.equals,
+                prefix=condition.prefix,
                 range=bounds if bounds.ListFields() else None,
             )
     if not message.filter.ListFields():
@@ -113,11 +113,11 @@ def binding_to_proto(binding: Binding) -> pb.Binding:
 
 def binding_from_proto(message: pb.Binding) -> Binding:
     """Convert a protobuf message to a binding."""
-    lists = {
-        name: [_condition_from_proto(each) for each in getattr(message.filter, name)]
+    condition_lists = {
+        name: [_condition_from_proto(condition) for condition in getattr(message.filter, name)]
         for name in _CONDITION_LISTS
     }
-    return Binding(message.topic, key=message.filter.key_pattern, **lists)
+    return Binding(message.topic, key=message.filter.key_pattern, **condition_lists)
 
 
 def _condition_from_proto(message: pb.HeaderCondition) -> HeaderCondition:

@@ -31,7 +31,7 @@ def threaded_handler(
     If the blocking `queue` is given, each message is bound to it, so that calls such as `message.ack()`
     block too.
     """
-    stuck: list[HandlerCall] = []
+    stuck_calls: list[HandlerCall] = []
 
     @wraps(handler)
     async def handle(message: Message[Any]) -> object:
@@ -46,12 +46,19 @@ def threaded_handler(
         except TimeLimitExceeded:
             if not call.has_ended:
                 LOG.error("queue_handler_stuck", extra={**message_log_fields(message)})
-                stuck[:] = [each for each in (*stuck, call) if not each.has_ended]
+                stuck_calls[:] = [
+                    handler_call
+                    for handler_call in (*stuck_calls, call)
+                    if not handler_call.has_ended
+                ]
                 if on_stuck is not None:
                     call_and_log_errors(on_stuck, message)
-                if len(stuck) >= STUCK_HANDLERS_MAX and (run := CURRENT_RUN.get()) is not None:
-                    why = f"{len(stuck)} handlers are stuck past their time limit"
-                    run.stop(ClientError(f"{why}; give the calls that they make a timeout"))
+                if (
+                    len(stuck_calls) >= STUCK_HANDLERS_MAX
+                    and (run := CURRENT_RUN.get()) is not None
+                ):
+                    problem = f"{len(stuck_calls)} handlers are stuck past their time limit"
+                    run.stop(ClientError(f"{problem}; give the calls that they make a timeout"))
             raise
 
     return handle

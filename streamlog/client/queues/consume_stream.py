@@ -126,12 +126,12 @@ class ConsumeStream:
         self.is_open = False
         if stream is not None:
             stream.cancel()
-        pending = list(self.unconfirmed)
+        pending_settlements = list(self.unconfirmed)
         self._request = pb.ConsumeRequest()
         self._unsent_settlements.clear()
         self._results_wait_ms = None
         self.unconfirmed.clear()
-        self._resend_settlements(pending)
+        self._resend_settlements(pending_settlements)
         self._answer_poll(None)
 
     async def close(self) -> None:
@@ -247,15 +247,15 @@ class ConsumeStream:
             self._start.previous_consumer_id = response.consumer_id
             return
         results = response.results[:]
-        taken = 0
-        while taken < len(results):
+        matched_result_count = 0
+        while matched_result_count < len(results):
             settlement, outcome = self.unconfirmed.popleft()
-            first = taken
-            taken = taken + len(settlement.receipts)
+            first_result_index = matched_result_count
+            matched_result_count = matched_result_count + len(settlement.receipts)
             if not outcome.done():
-                outcome.set_result(results[first:taken])
-        for run in response.messages if response.uncommitted else ():
-            self._uncommitted_receipts += run.receipts
+                outcome.set_result(results[first_result_index:matched_result_count])
+        for message_run in response.messages if response.uncommitted else ():
+            self._uncommitted_receipts += message_run.receipts
         del self._uncommitted_receipts[: len(self._uncommitted_receipts) - response.uncommitted]
         if response.credit_ended:
             self._answer_poll(response)
@@ -298,11 +298,15 @@ class ConsumeStream:
         self._request = pb.ConsumeRequest()
         if self._results_wait_ms is not None:
             request.results_wait_ms = self._results_wait_ms
-        room = SETTLE_RECEIPTS_MAX
+        free_receipt_count = SETTLE_RECEIPTS_MAX
         acknowledgements = None
         while (
             self._unsent_settlements
-            and (room := room - len(self._unsent_settlements[0][0].receipts)) >= 0
+            and (
+                free_receipt_count := free_receipt_count
+                - len(self._unsent_settlements[0][0].receipts)
+            )
+            >= 0
         ):
             settlement, _ = self._unsent_settlements.popleft()
             if settlement.disposition == pb.DISPOSITION_ACK and acknowledgements is not None:

@@ -58,7 +58,9 @@ def dead_letter_from_record(record: ConsumerRecord, queue: str) -> DeadLetter | 
         id=f"{record.partition}/{record.offset}",
         key=record.key,
         value=record.value,
-        headers=tuple(each for each in record.headers if not each[0].startswith(DLQ_HEADER_PREFIX)),
+        headers=tuple(
+            header for header in record.headers if not header[0].startswith(DLQ_HEADER_PREFIX)
+        ),
         **origin._asdict(),
     )
 
@@ -155,6 +157,6 @@ class DeadLetterFilter:
 
 
 def _parse_dead_letter_id(id_: str) -> tuple[int, int]:
-    if not (found := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", id_)):
+    if not (match := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", id_)):
         raise ValueError(f"{id_!r} is not the id of a dead letter, such as 0/17")
-    return int(found[1]), int(found[2])
+    return int(match[1]), int(match[2])

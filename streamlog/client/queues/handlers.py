@@ -98,12 +98,21 @@ class RunOptions:
         limit_ms = duration_ms("time_limit", time_limit, TIME_LIMIT_MS_MAX)
         if limit_ms == 0:
             raise ValueError(f"time_limit is {time_limit!r}; give seconds above 0, or None")
-        kinds: tuple[Any, ...] = tuple(final) if isinstance(final, tuple | list | set) else (final,)
-        if not all(isinstance(each, type) and issubclass(each, Exception) for each in kinds):
+        final_error_classes: tuple[Any, ...] = (
+            tuple(final) if isinstance(final, tuple | list | set) else (final,)
+        )
+        if not all(
+            isinstance(error_class, type) and issubclass(error_class, Exception)
+            for error_class in final_error_classes
+        ):
             raise TypeError(f"final is {final!r}; give a subclass of Exception, or a tuple of them")
         extend_s = max(extend_ms, limit_ms or 0) / 1_000
         return cls(
-            concurrency, extend_s, limit_ms and limit_ms / 1_000, (FinalError, *kinds), run_alone
+            concurrency,
+            extend_s,
+            limit_ms and limit_ms / 1_000,
+            (FinalError, *final_error_classes),
+            run_alone,
         )
 
 
@@ -239,11 +248,13 @@ class QueueHandlerRun:
                 LOG.warning("queue_call_failed", extra={"error": str(error)})
                 await asyncio.sleep(RETRY_S)
                 continue
-            if alone := self._pick_message_to_run_alone(messages):
+            if solo_message := self._pick_message_to_run_alone(messages):
                 self._free_handler_slots -= 1
-                others = [each for each in messages if each is not alone]
+                other_messages = [message for message in messages if message is not solo_message]
                 # A stop cancels only this wait, and the task then releases the message.
-                await asyncio.wait([self._start_task(self._handle_alone(alone, others))])
+                await asyncio.wait(
+                    [self._start_task(self._handle_alone(solo_message, other_messages))]
+                )
                 continue
             self._free_handler_slots -= len(messages)
             for message in messages:
@@ -254,25 +265,27 @@ class QueueHandlerRun:
         if (run_alone := self._options.run_alone) is None:
             return None
         try:
-            chosen = [each for each in messages if run_alone(each)]
+            selected_messages = [message for message in messages if run_alone(message)]
         except Exception as error:
             self.stop(error)
             return None
-        return chosen[0] if chosen else None
+        return selected_messages[0] if selected_messages else None
 
-    async def _handle_alone(self, message: Message[Any], others: list[Message[Any]]) -> None:
+    async def _handle_alone(
+        self, message: Message[Any], other_messages: list[Message[Any]]
+    ) -> None:
         """Handle a message once this worker holds no other message.
 
         If the message crashes the worker, no other message then loses a delivery attempt.
         """
-        keeping = self._start_task(self._keep_extending_lease(message))
+        lease_task = self._start_task(self._keep_extending_lease(message))
         try:
-            if others:
-                await self._await_settlement(others[0], self._queue.release(others))
-            own = {self._receive_task, keeping, asyncio.current_task()}
-            await self._wait_until(lambda: self._is_stopping or self._tasks.keys() <= own)
+            if other_messages:
+                await self._await_settlement(other_messages[0], self._queue.release(other_messages))
+            own_tasks = {self._receive_task, lease_task, asyncio.current_task()}
+            await self._wait_until(lambda: self._is_stopping or self._tasks.keys() <= own_tasks)
         finally:
-            keeping.cancel()
+            lease_task.cancel()
         await self._handle(message)
 
     async def _handle(self, message: Message[Any]) -> None:
@@ -282,11 +295,11 @@ class QueueHandlerRun:
         CURRENT_RUN.set(self)
         task = asyncio.current_task()
         assert task is not None
-        keeping: list[asyncio.Task[None]] = []
+        lease_tasks: list[asyncio.Task[None]] = []
         # Most handlers finish before the first lease renewal, and need no second task.
         timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
-            lambda: keeping.append(self._start_task(self._keep_extending_lease(message))),
+            lambda: lease_tasks.append(self._start_task(self._keep_extending_lease(message))),
         )
         self._handler_tasks[task] = None
         try:
@@ -297,8 +310,8 @@ class QueueHandlerRun:
         finally:
             del self._handler_tasks[task]
             timer.cancel()
-            for each in keeping:
-                each.cancel()
+            for lease_task in lease_tasks:
+                lease_task.cancel()
             self._free_handler_slots += 1
             self._changed.set()
         if not message.is_settled:
@@ -307,29 +320,31 @@ class QueueHandlerRun:
     async def _call_handler(self, message: Message[Any]) -> BaseException | None:
         """Run the handler. Return what it raised, or None if it returned."""
         timeout = asyncio.timeout(self._handler_timeout_s)
-        why = "is not an `async def`; use streamlog.client.sync for plain functions"
+        problem = "is not an `async def`; use streamlog.client.sync for plain functions"
         try:
-            if inspect.isawaitable(work := self._handler(message)):
+            if inspect.isawaitable(handler_call := self._handler(message)):
                 async with timeout:
-                    result = await work
+                    result = await handler_call
                 if not isinstance(result, GeneratorType | AsyncGeneratorType):
                     return None
-                why = "returned a generator, whose code never ran; give a function without `yield`"
+                problem = (
+                    "returned a generator, whose code never ran; give a function without `yield`"
+                )
         except GeneratorExit:
             raise
-        except BaseException as raised:
-            is_late = isinstance(raised, TimeoutError) and timeout.expired()
-            if is_late or isinstance(raised, TimeLimitExceeded):
+        except BaseException as raised_error:
+            is_late = isinstance(raised_error, TimeoutError) and timeout.expired()
+            if is_late or isinstance(raised_error, TimeLimitExceeded):
                 log_callback_failure(self._handler, **message_log_fields(message))
                 limit_s = self._options.time_limit_s
                 return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
-            if (error := as_application_error(raised)) is not None:
+            if (error := as_application_error(raised_error)) is not None:
                 log_callback_failure(self._handler, **message_log_fields(message))
                 return error
-            if not isinstance(raised, asyncio.CancelledError):
-                self.stop(raised)
-            return raised
-        self.stop(error := TypeError(f"the handler {function_name(self._handler)} {why}"))
+            if not isinstance(raised_error, asyncio.CancelledError):
+                self.stop(raised_error)
+            return raised_error
+        self.stop(error := TypeError(f"the handler {function_name(self._handler)} {problem}"))
         return error
 
     async def _settle_after_handler(
@@ -357,10 +372,10 @@ class QueueHandlerRun:
             else:  # The attempt counts, or one message could end or hold up workers forever.
                 await self._await_settlement(message, queue.nack(message, delay=0, error=error))
 
-    async def _await_settlement(self, message: Message[Any], settling: Awaitable[bool]) -> bool:
+    async def _await_settlement(self, message: Message[Any], settle_call: Awaitable[bool]) -> bool:
         """Await a settlement, log its failure, and return whether the call succeeded."""
         try:
-            await settling
+            await settle_call
         except ClientError as failure:
             LOG.warning(
                 "queue_call_failed", extra={**message_log_fields(message), "error": str(failure)}
@@ -373,16 +388,16 @@ class QueueHandlerRun:
         until_s = message.leased_at_s + self._options.extend_s
         period_s = message.lease_ms / 3_000
         while not message.is_settled:
-            why = "the handler ran for longer than extend_ms"
+            loss_reason = "the handler ran for longer than extend_ms"
             if self._loop.time() < until_s:
                 try:
                     if not await self._queue.extend(message):
                         return
                 except ClientError as error:
-                    why = f"it could not be extended: {error}"
+                    loss_reason = f"it could not be extended: {error}"
             ends_at_s = message.leased_at_s + message.lease_ms / 1_000
             if self._loop.time() >= ends_at_s and not message.is_settled:
-                log_lost_lease(message, why)
+                log_lost_lease(message, loss_reason)
             await asyncio.sleep(period_s)
 
     def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

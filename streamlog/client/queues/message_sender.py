@@ -62,24 +62,33 @@ class QueueMessageSender:
         if priority is not None:
             priority = checked_int("priority", priority, 0, PRIORITY_LEVELS_MAX - 1)
         # The headers may come from another message, with that one's id.
-        own = {ID_HEADER} if priority is None else {ID_HEADER, PRIORITY_HEADER}
-        pairs = headers_without(headers, without=own)
+        reserved_header_names = {ID_HEADER} if priority is None else {ID_HEADER, PRIORITY_HEADER}
+        message_headers = headers_without(headers, without=reserved_header_names)
         if priority is not None:
-            pairs.append((PRIORITY_HEADER, b"%d" % priority))
-        is_later = bool(duration_ms("delay", delay, DELAY_MS_MAX)) or at is not None
-        record = Record(key=key, headers=[{"name": name, "value": data} for name, data in pairs])
+            message_headers.append((PRIORITY_HEADER, b"%d" % priority))
+        is_scheduled = bool(duration_ms("delay", delay, DELAY_MS_MAX)) or at is not None
+        record = Record(
+            key=key,
+            headers=[
+                {"name": name, "value": header_value} for name, header_value in message_headers
+            ],
+        )
         topic = await self._resolve_topic(
             queue, None if topic is None else topic_name(topic), record, priority
         )
         metadata = self._cluster_metadata()
-        if not is_later:
+        if not is_scheduled:
             self._producer = self._producer or Producer(**self._settings, linger_ms=0)
-            place = await self._producer.send(topic, value, key=key, headers=pairs)
-            return message_id_from_position(topic, place.partition, place.offset)
+            record_metadata = await self._producer.send(
+                topic, value, key=key, headers=message_headers
+            )
+            return message_id_from_position(
+                topic, record_metadata.partition, record_metadata.offset
+            )
         # Its offset is not known before it is due, so it carries its id.
         id_ = metadata.environment.random_bytes(16).hex()
-        pairs.append((ID_HEADER, id_.encode()))
-        await schedule_message(metadata, topic, value, key, pairs, delay, at, id_)
+        message_headers.append((ID_HEADER, id_.encode()))
+        await schedule_message(metadata, topic, value, key, message_headers, delay, at, id_)
         return id_
 
     async def close(self) -> None:
@@ -113,14 +122,17 @@ class QueueMessageSender:
                 return _choose_topic(queue, definition, topic, record, priority)
         if queue not in self._definition_fetches:
             self._definition_fetches[queue] = asyncio.ensure_future(self._fetch_definition(queue))
-        await asyncio.wait([describing := self._definition_fetches[queue]])
-        if describing.cancelled():
+        await asyncio.wait([definition_fetch := self._definition_fetches[queue]])
+        if definition_fetch.cancelled():
             raise closed_error("queue")
-        if isinstance(found := describing.result(), PermissionDenied) and topic is not None:
+        if (
+            isinstance(fetch_result := definition_fetch.result(), PermissionDenied)
+            and topic is not None
+        ):
             return topic
-        if isinstance(found, ClientError):
-            raise copy_error(found)
-        return _choose_topic(queue, found, topic, record, priority)
+        if isinstance(fetch_result, ClientError):
+            raise copy_error(fetch_result)
+        return _choose_topic(queue, fetch_result, topic, record, priority)
 
     async def _fetch_definition(self, queue: str) -> pb.QueueDefinition | ClientError:
         """Read a queue's definition, and remember it."""
@@ -148,9 +160,9 @@ def headers_without(headers: Headers | None, without: set[str]) -> list[tuple[st
     Raises TypeError or ValueError.
     """
     return [
-        (each.name, each.value if each.HasField("value") else None)
-        for each in Record.FromString(encode_headers(headers or ())).headers
-        if each.name not in without
+        (header.name, header.value if header.HasField("value") else None)
+        for header in Record.FromString(encode_headers(headers or ())).headers
+        if header.name not in without
     ]
 
 
@@ -170,13 +182,13 @@ def _choose_topic(
         if topic is None:
             raise ValueError(f"the topic of queue {queue!r} is not known; name it with topic=")
         return topic
-    levels = int(definition.settings.get("priority.levels", 1))
-    if priority is not None and priority >= levels:
+    priority_level_count = int(definition.settings.get("priority.levels", 1))
+    if priority is not None and priority >= priority_level_count:
         raise ValueError(
-            f"priority is {priority}, but queue {queue!r} has priority.levels={levels}, so the"
-            f" highest is {levels - 1}; set priority.levels to {priority + 1} or more"
+            f"priority is {priority}, but queue {queue!r} has priority.levels={priority_level_count}, so the"
+            f" highest is {priority_level_count - 1}; set priority.levels to {priority + 1} or more"
         )
-    topics = sorted({each.topic for each in definition.bindings})
+    topics = sorted({binding.topic for binding in definition.bindings})
     if topic is None and len(topics) == 1:
         topic = topics[0]
     if topic is None or topic not in topics:
@@ -184,8 +196,8 @@ def _choose_topic(
             f"topic is {topic!r}, but queue {queue!r} reads {', '.join(topics)};"
             " name one of them with topic="
         )
-    filters = (each.filter for each in definition.bindings if each.topic == topic)
-    if not any(record_filter.passes_filter(each, record) for each in filters):
+    filters = (binding.filter for binding in definition.bindings if binding.topic == topic)
+    if not any(record_filter.passes_filter(binding_filter, record) for binding_filter in filters):
         raise ValueError(
             f"queue {queue!r} would never deliver this message: its key and headers match none of"
             f" the queue's filters for topic {topic!r}"

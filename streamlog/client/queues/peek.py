@@ -64,10 +64,12 @@ class QueuePeekMethods:
         check_text(name=name)
         limit = checked_int("limit", limit, 1, RECEIVE_MESSAGES_MAX)
         request = pb.PeekRequest(queue=name, max_messages=limit)
-        answer = await call_queue_service(self._metadata, request, pb.PeekResponse)
+        response = await call_queue_service(self._metadata, request, pb.PeekResponse)
         return [
             PeekedMessage(
-                *record_from_queue_message(each.message), each.message.deliveries, each.state
+                *record_from_queue_message(peeked_message.message),
+                peeked_message.message.deliveries,
+                peeked_message.state,
             )
-            for each in answer.messages
+            for peeked_message in response.messages
         ]

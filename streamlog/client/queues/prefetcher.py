@@ -104,21 +104,21 @@ class Prefetcher:
 
     async def end_poll_and_release(self) -> list[SettlementFuture]:
         """End the poll, and start to release the messages that the application has not taken."""
-        if (polling := self._current_poll) is not None and not polling.done():
-            if isinstance(polling, asyncio.Task):
-                left_s = (
+        if (poll_future := self._current_poll) is not None and not poll_future.done():
+            if isinstance(poll_future, asyncio.Task):
+                remaining_s = (
                     (self._polled_at_s or 0)
                     + POLL_ANSWER_WAIT_S
                     - asyncio.get_running_loop().time()
                 )
-                await asyncio.wait([polling], timeout=max(0, left_s))
-                polling.cancel()  # The node releases what it was about to deliver.
+                await asyncio.wait([poll_future], timeout=max(0, remaining_s))
+                poll_future.cancel()  # The node releases what it was about to deliver.
             else:
                 self._stream.end_poll()
-                await asyncio.wait([polling], timeout=POLL_ANSWER_WAIT_S)
-                if not polling.done():
+                await asyncio.wait([poll_future], timeout=POLL_ANSWER_WAIT_S)
+                if not poll_future.done():
                     self._stream.abort_stream()
-            await asyncio.wait([polling])
+            await asyncio.wait([poll_future])
         if self._release_timer is not None:
             self._release_timer.cancel()
             self._release_timer = None
@@ -129,17 +129,19 @@ class Prefetcher:
 
         Callers share that request, and it continues if they are cancelled, so no message is lost.
         """
-        polling = self._current_poll
-        if polling is None or polling.done():
-            polling = self._current_poll = self._start_poll(ceil(wait_s * 1_000))
-            ended = self._loop.create_future()  # This costs a fraction of `asyncio.wait`.
-            polling.add_done_callback(lambda _: None if ended.done() else ended.set_result(None))
-            await ended
+        poll_future = self._current_poll
+        if poll_future is None or poll_future.done():
+            poll_future = self._current_poll = self._start_poll(ceil(wait_s * 1_000))
+            poll_end_future = self._loop.create_future()  # This costs a fraction of `asyncio.wait`.
+            poll_future.add_done_callback(
+                lambda _: None if poll_end_future.done() else poll_end_future.set_result(None)
+            )
+            await poll_end_future
         else:
-            await asyncio.wait([polling], timeout=wait_s)
+            await asyncio.wait([poll_future], timeout=wait_s)
         if self.is_closed:
             raise closed_error("queue")
-        if polling.done() and not polling.cancelled() and (error := polling.result()):
+        if poll_future.done() and not poll_future.cancelled() and (error := poll_future.result()):
             raise copy_error(error)
 
     def _start_poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
@@ -150,16 +152,16 @@ class Prefetcher:
         sent_s = self._polled_at_s = loop.time()
         if not (wait_ms and self._stream.is_open):
             return loop.create_task(self._receive(count, wait_ms, sent_s))
-        polling: asyncio.Future[ClientError | None] = loop.create_future()
-        self._stream.poll(count, wait_ms, partial(self._on_stream_response, polling, sent_s))
-        return polling
+        poll_future: asyncio.Future[ClientError | None] = loop.create_future()
+        self._stream.poll(count, wait_ms, partial(self._on_stream_response, poll_future, sent_s))
+        return poll_future
 
     async def _receive(self, count: int, wait_ms: int, sent_s: float) -> ClientError | None:
         request = pb.ReceiveRequest(
             queue=self._queue.name, max_messages=count, wait_ms=wait_ms, lease_ms=self._lease_ms
         )
         try:
-            answer = await call_queue_service(
+            response = await call_queue_service(
                 self._metadata,
                 request,
                 pb.ReceiveResponse,
@@ -168,18 +170,18 @@ class Prefetcher:
         except ClientError as error:
             return error
         self._outage_warning_at_s = None
-        lease = answer.lease_ms, sent_s + answer.waited_ms / 1_000, self._queue
+        lease = response.lease_ms, sent_s + response.waited_ms / 1_000, self._queue
         self._store_prefetched(
             [
                 Message(
-                    *record_from_queue_message(each),
-                    each.deliveries,
-                    each.receipt,
+                    *record_from_queue_message(message),
+                    message.deliveries,
+                    message.receipt,
                     *lease,
-                    is_last_delivery=each.last_delivery,
-                    is_redelivered=each.redelivered or each.deliveries > 1,
+                    is_last_delivery=message.last_delivery,
+                    is_redelivered=message.redelivered or message.deliveries > 1,
                 )
-                for each in answer.messages
+                for message in response.messages
             ]
         )
         return None
@@ -194,24 +196,26 @@ class Prefetcher:
 
     def _on_stream_response(
         self,
-        polling: asyncio.Future[ClientError | None],
+        poll_future: asyncio.Future[ClientError | None],
         sent_s: float,
         response: PollAnswer,
     ) -> None:
         if isinstance(response, ClientError):
-            polling.set_result(response)
+            poll_future.set_result(response)
             return
         if response is not None:
             self._outage_warning_at_s = None
-            at_s = sent_s + response.waited_ms / 1_000
+            leased_at_s = sent_s + response.waited_ms / 1_000
             self._store_prefetched(
                 [
-                    each
-                    for run in response.messages
-                    for each in _messages_from_proto(run, response.lease_ms, at_s, self._queue)
+                    message
+                    for message_run in response.messages
+                    for message in _messages_from_proto(
+                        message_run, response.lease_ms, leased_at_s, self._queue
+                    )
                 ]
             )
-        polling.set_result(None)
+        poll_future.set_result(None)
 
     def _store_prefetched(self, messages: list[Message[Any]]) -> None:
         """Buffer the messages of a response, and release any older ones that are still buffered.
@@ -253,8 +257,8 @@ class Prefetcher:
         The release timer alone would be too late if the application has blocked the event loop.
         """
         if self._prefetched:
-            first = self._prefetched[0]
-            if self._loop.time() >= first.leased_at_s + first.lease_ms / 1_000:
+            oldest_message = self._prefetched[0]
+            if self._loop.time() >= oldest_message.leased_at_s + oldest_message.lease_ms / 1_000:
                 self._release_prefetched()
         return bool(self._prefetched)
 

@@ -496,9 +496,9 @@ class Queue:
             if isinstance(one_or_many, Message)
             else checked_list("messages", one_or_many)
         )
-        for each in messages:
-            if not isinstance(each, Message) or getattr(each.queue, "name", "") != self.name:
-                raise TypeError(f"{each!r:.200} is not a message of the queue {self.name}")
+        for message in messages:
+            if not isinstance(message, Message) or getattr(message.queue, "name", "") != self.name:
+                raise TypeError(f"{message!r:.200} is not a message of the queue {self.name}")
         return messages
 
     async def _release_prefetched(self) -> None:
@@ -517,7 +517,7 @@ class Queue:
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:
     """Return whether the current code runs inside a message handler of one of these queues."""
     run = CURRENT_RUN.get()
-    return run is not None and any(each._current_run is run for each in queues)  # noqa: SLF001 - of this module
+    return run is not None and any(queue._current_run is run for queue in queues)  # noqa: SLF001 - of this module
 
 
 async def stop_queue_workers(queues: Iterable[Queue], timeout_ms: float | None = None) -> None:
@@ -525,7 +525,7 @@ async def stop_queue_workers(queues: Iterable[Queue], timeout_ms: float | None =
 
     Handlers that still run after the timeout, or when this wait is cancelled, are cancelled.
     """
-    runs = [run for each in queues if (run := each._current_run) is not None]  # noqa: SLF001 - of this module
+    runs = [run for queue in queues if (run := queue._current_run) is not None]  # noqa: SLF001 - of this module
     for run in runs:
         run.stop()
     try:

@@ -57,31 +57,31 @@ class ReceiptClient:
             lease_ms=lease_ms,
             several_per_key=True,
         )
-        answer = await call_queue_service(self._metadata, request, pb.ReceiveResponse)
+        response = await call_queue_service(self._metadata, request, pb.ReceiveResponse)
         return [
             LeasedRecord(
-                each.receipt,
-                record_from_queue_message(each),
-                each.deliveries,
-                each.first_delivered_at_ms,
+                message.receipt,
+                record_from_queue_message(message),
+                message.deliveries,
+                message.first_delivered_at_ms,
             )
-            for each in answer.messages
+            for message in response.messages
         ]
 
     async def ack(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Acknowledge messages, so that they are not delivered again."""
-        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
-        return await self._settle(queue, [how] if receipts else [])
+        settlement = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_ACK)
+        return await self._settle(queue, [settlement] if receipts else [])
 
     async def nack(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Report failed deliveries. The messages return after the queue's backoff."""
-        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_NACK)
-        return await self._settle(queue, [how] if receipts else [])
+        settlement = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_NACK)
+        return await self._settle(queue, [settlement] if receipts else [])
 
     async def release(self, queue: str, receipts: Sequence[bytes]) -> list[SettleOutcome]:
         """Return unprocessed messages to the queue without counting a delivery attempt."""
-        how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
-        return await self._settle(queue, [how] if receipts else [])
+        settlement = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
+        return await self._settle(queue, [settlement] if receipts else [])
 
     async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[SettleOutcome]:
         """Renew leases. Each is given as a receipt and its new length in milliseconds from now."""
@@ -112,16 +112,20 @@ class ReceiptClient:
                     break
                 connection = self._metadata.connections.to(address)
             else:
-                pairs = zip(receipts, results, strict=False)
-                return [each for each, result in pairs if result != pb.SETTLE_RESULT_OK]
+                receipts_and_results = zip(receipts, results, strict=False)
+                return [
+                    receipt
+                    for receipt, result in receipts_and_results
+                    if result != pb.SETTLE_RESULT_OK
+                ]
         return []
 
     async def _settle(self, queue: str, settlements: list[pb.Settlement]) -> list[SettleOutcome]:
         if not settlements:
             return []
         request = pb.SettleRequest(queue=queue, settlements=settlements)
-        answer = await call_queue_service(self._metadata, request, pb.SettleResponse)
-        return [_OUTCOMES[each] for each in answer.results]
+        response = await call_queue_service(self._metadata, request, pb.SettleResponse)
+        return [_OUTCOMES[result] for result in response.results]
 
 
 async def _query_leases(connection: NodeConnection, start: pb.ConsumeStart) -> Sequence[int]:
@@ -151,4 +155,9 @@ def record_from_queue_message(message: pb.QueueMessage) -> ConsumerRecord:
 
 def headers_from_record(record: Record) -> Headers:
     """Return a record's headers as (name, value) pairs."""
-    return tuple([(h.name, h.value if h.HasField("value") else None) for h in record.headers])
+    return tuple(
+        [
+            (header.name, header.value if header.HasField("value") else None)
+            for header in record.headers
+        ]
+    )

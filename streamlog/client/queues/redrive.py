@@ -64,8 +64,11 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         Raises:
             QueueUnknown: The queue does not exist.
         """
-        resolved = await self._fetch_redriven_or_purged_offsets(name, where, limit)
-        return [each.letter async for each in self._scan_dead_letters(name, resolved, where, limit)]
+        resolved_letters = await self._fetch_redriven_or_purged_offsets(name, where, limit)
+        return [
+            found_letter.letter
+            async for found_letter in self._scan_dead_letters(name, resolved_letters, where, limit)
+        ]
 
     async def redrive_dead_letters(
         self,
@@ -111,9 +114,9 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         check_range("per_second", per_second, 0.001, inf, none=True)
         check_text(name=name)
         is_guarded = not (validate_only or allow_duplicates)
-        if is_guarded and (in_sqs := await find_sqs_dead_letter_queue(self, name)):
-            why = f"{in_sqs.redrive_warning} To redrive anyway, pass allow_duplicates=True."
-            raise local_error(Reason.INVALID_REQUEST, why)
+        if is_guarded and (sqs_dead_letter_queue := await find_sqs_dead_letter_queue(self, name)):
+            error_message = f"{sqs_dead_letter_queue.redrive_warning} To redrive anyway, pass allow_duplicates=True."
+            raise local_error(Reason.INVALID_REQUEST, error_message)
         return await self._redrive_or_purge(
             name, where, limit, per_second or inf, redrive=True, only_count=validate_only
         )
@@ -146,12 +149,12 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         )
 
     async def _fetch_redriven_or_purged_offsets(
-        self, name: str, where: object, limit: object
+        self, name: str, letter_filter: object, limit: object
     ) -> pb.ResolvedDeadLetters:
         """Validate the arguments, and fetch which dead letters were already redriven or purged."""
         check_text(name=name)
-        if not isinstance(where, DeadLetterFilter):
-            raise TypeError(f"where is {where!r}; give a DeadLetterFilter")
+        if not isinstance(letter_filter, DeadLetterFilter):
+            raise TypeError(f"where is {letter_filter!r}; give a DeadLetterFilter")
         if limit is not None:
             checked_int("limit", limit, 1, OFFSET_MAX)
         request = pb.DescribeQueueRequest(queue=name, with_resolved=True)
@@ -162,12 +165,15 @@ class DeadLetterAdminMethods(QueueAdminMethods):
     async def _scan_dead_letters(
         self,
         name: str,
-        resolved: pb.ResolvedDeadLetters,
-        where: DeadLetterFilter,
+        resolved_letters: pb.ResolvedDeadLetters,
+        letter_filter: DeadLetterFilter,
         limit: int | None,
     ) -> AsyncGenerator[_FoundDeadLetter, None]:
-        bounds = [each.bounds[:] for each in resolved.partitions]
-        pairs = [TopicPartition(resolved.topic, n) for n in range(len(bounds))]
+        bounds_by_partition = [partition.bounds[:] for partition in resolved_letters.partitions]
+        partitions = [
+            TopicPartition(resolved_letters.topic, partition)
+            for partition in range(len(bounds_by_partition))
+        ]
         count = 0
         async with self._make_consumer() as consumer:
             from streamlog.client.scan import (  # It imports the consumer.
@@ -175,77 +181,96 @@ class DeadLetterAdminMethods(QueueAdminMethods):
                 OffsetRangeScan,
             )
 
-            firsts = await consumer.beginning_offsets(pairs)
-            ends = await consumer.end_offsets(pairs)
-            for pair, done in zip(pairs, bounds, strict=True):
-                span = where.span(pair.partition)
-                start = max(span.start, firsts[pair], done[1] if done[:1] == [0] else 0)
+            start_offsets = await consumer.beginning_offsets(partitions)
+            end_offsets = await consumer.end_offsets(partitions)
+            for topic_partition, resolved_bounds in zip(
+                partitions, bounds_by_partition, strict=True
+            ):
+                span = letter_filter.span(topic_partition.partition)
+                start = max(
+                    span.start,
+                    start_offsets[topic_partition],
+                    resolved_bounds[1] if resolved_bounds[:1] == [0] else 0,
+                )
                 scan = OffsetRangeScan(
-                    consumer, [OffsetRange(pair, start, min(span.stop, ends[pair]))]
+                    consumer,
+                    [
+                        OffsetRange(
+                            topic_partition, start, min(span.stop, end_offsets[topic_partition])
+                        )
+                    ],
                 )
                 async with aclosing(scan.records()) as batches:
                     async for batch in batches:
-                        left = (
-                            r for r in batch.records if not offset_ranges.contains(done, r.offset)
+                        unresolved_records = (
+                            record
+                            for record in batch.records
+                            if not offset_ranges.contains(resolved_bounds, record.offset)
                         )
-                        for record in left:
+                        for record in unresolved_records:
                             if (letter := dead_letter_from_record(record, name)) is None:
                                 continue
-                            others = record.offset - start
+                            other_offset_count = record.offset - start
                             start = record.offset + 1
-                            if where.passes(letter):
-                                place = pb.DeadLetterPlace(offset=start - 1, others_before=others)
-                                yield _FoundDeadLetter(letter, pair.partition, place)
+                            if letter_filter.passes(letter):
+                                letter_position = pb.DeadLetterPlace(
+                                    offset=start - 1, others_before=other_offset_count
+                                )
+                                yield _FoundDeadLetter(
+                                    letter, topic_partition.partition, letter_position
+                                )
                                 if (count := count + 1) == limit:
                                     return
 
     async def _redrive_or_purge(
         self,
         name: str,
-        where: DeadLetterFilter,
+        letter_filter: DeadLetterFilter,
         limit: int | None,
         per_second: float,
         *,
         redrive: bool,
         only_count: bool,
     ) -> int:
-        resolved = await self._fetch_redriven_or_purged_offsets(name, where, limit)
+        resolved_letters = await self._fetch_redriven_or_purged_offsets(name, letter_filter, limit)
         loop = asyncio.get_running_loop()
-        places = list[pb.DeadLetterPlace]()
+        pending_positions = list[pb.DeadLetterPlace]()
         count = partition = 0
         due_s = loop.time()
 
         async def send() -> None:
             nonlocal count, due_s
-            while places:
+            while pending_positions:
                 await asyncio.sleep(due_s - loop.time())
                 request = pb.ResolveDeadLettersRequest(
                     queue=name,
-                    topic=resolved.topic,
-                    topic_id=resolved.topic_id,
+                    topic=resolved_letters.topic,
+                    topic_id=resolved_letters.topic_id,
                     partition=partition,
-                    letters=places,
+                    letters=pending_positions,
                     redrive=redrive,
                 )
                 sent_s = loop.time()
-                answer = await call_queue_service(
+                response = await call_queue_service(
                     self._metadata, request, pb.ResolveDeadLettersResponse
                 )
-                count = count + answer.resolved
-                due_s = sent_s + answer.taken / per_second
-                del places[: answer.taken]
+                count = count + response.resolved
+                due_s = sent_s + response.taken / per_second
+                del pending_positions[: response.taken]
 
-        async with aclosing(self._scan_dead_letters(name, resolved, where, limit)) as found:
-            async for each in found:
+        async with aclosing(
+            self._scan_dead_letters(name, resolved_letters, letter_filter, limit)
+        ) as found_letters:
+            async for found_letter in found_letters:
                 if only_count:
                     count += 1
                     continue
-                is_full = len(places) >= min(
+                is_full = len(pending_positions) >= min(
                     per_second / CALLS_PER_SECOND, RESOLVE_DEAD_LETTERS_MAX
                 )
-                if is_full or each.partition != partition:
+                if is_full or found_letter.partition != partition:
                     await send()
-                partition = each.partition
-                places.append(each.place)
+                partition = found_letter.partition
+                pending_positions.append(found_letter.place)
         await send()
         return count

@@ -106,33 +106,35 @@ class RequestReplyClient:
                 raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
         # A server may pass on the headers of the request that it handles, with that one's id.
         own_headers = headers_without(headers, without={CORRELATION_ID_HEADER})
-        waiting = _PendingRequest(checked_int("replies", count, 1, REPLIES_MAX))
+        pending_request = _PendingRequest(checked_int("replies", count, 1, REPLIES_MAX))
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
         self._producer = self._producer or self._client.producer(linger_ms=0)
         reader, is_reading = self._ensure_reply_reader(topic_name(topic))
         id_ = self._environment.random_bytes(16).hex().encode()
         expires_at_ms = self._environment.clock.wall_ms() + timeout_ms
-        self._pending_requests[id_] = waiting
-        place = None
+        self._pending_requests[id_] = pending_request
+        record_metadata = None
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
                 await _wait_unless_reader_ends(reader, is_reading)
-                place = await self._producer.send(
+                record_metadata = await self._producer.send(
                     topic,
                     value,
                     key=key,
                     headers=[*own_headers, (CORRELATION_ID_HEADER, id_)],
                     expires_at_ms=expires_at_ms,
                 )
-                await _wait_unless_reader_ends(reader, waiting.complete)
+                await _wait_unless_reader_ends(reader, pending_request.complete)
         except TimeoutError:
-            if place is None:
-                why = f"the cluster did not confirm the request to {topic} in {timeout_ms} ms"
-                raise TimeoutError(why) from None
+            if record_metadata is None:
+                error_message = (
+                    f"the cluster did not confirm the request to {topic} in {timeout_ms} ms"
+                )
+                raise TimeoutError(error_message) from None
         finally:
             del self._pending_requests[id_]
-        return list(waiting.replies.values())
+        return list(pending_request.replies.values())
 
     async def one(
         self,
@@ -172,23 +174,23 @@ class RequestReplyClient:
         return self._reply_readers[topic]
 
     async def _read_replies(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
-        pair = f"{topic}.replies", 0
+        reply_partition = f"{topic}.replies", 0
         try:
             async with self._client.consumer() as consumer:
-                (end,) = (await consumer.end_offsets([pair])).values()
-                consumer.assign([pair], start=end)
+                (end_offset,) = (await consumer.end_offsets([reply_partition])).values()
+                consumer.assign([reply_partition], start=end_offset)
                 is_reading.set_result(None)
                 async for reply in consumer:
-                    waiting = self._pending_requests.get(
+                    pending_request = self._pending_requests.get(
                         dict(reply.headers).get(CORRELATION_ID_HEADER)
                     )
-                    if waiting is not None and not waiting.complete.done():
-                        waiting.replies.setdefault(reply.key, reply)
-                        if len(waiting.replies) == waiting.count:
-                            waiting.complete.set_result(None)
+                    if pending_request is not None and not pending_request.complete.done():
+                        pending_request.replies.setdefault(reply.key, reply)
+                        if len(pending_request.replies) == pending_request.count:
+                            pending_request.complete.set_result(None)
         except TopicUnknown as error:
-            why = f"nobody has served {topic} yet: there is no topic {pair[0]}"
-            return TopicUnknown(why, reason=error.reason, code=error.code)
+            error_message = f"nobody has served {topic} yet: there is no topic {reply_partition[0]}"
+            return TopicUnknown(error_message, reason=error.reason, code=error.code)
         except ClientError as error:
             return error
         finally:
@@ -197,10 +199,10 @@ class RequestReplyClient:
 
 
 async def _wait_unless_reader_ends(
-    reader: asyncio.Task[ClientError], wanted: asyncio.Future[Any]
+    reader: asyncio.Task[ClientError], awaited_future: asyncio.Future[Any]
 ) -> None:
-    await asyncio.wait([reader, wanted], return_when=asyncio.FIRST_COMPLETED)
-    if not wanted.done():
+    await asyncio.wait([reader, awaited_future], return_when=asyncio.FIRST_COMPLETED)
+    if not awaited_future.done():
         raise closed_error("client") if reader.cancelled() else copy_error(reader.result())
 
 
@@ -291,7 +293,7 @@ class Server:
                     self._queue_name, topic=self._topic, settings=QUEUE_SETTINGS
                 )
             else:
-                if {each.topic for each in bindings} != {self._topic}:
+                if {binding.topic for binding in bindings} != {self._topic}:
                     raise ValueError(
                         f"queue {self._queue_name} reads other topics than {self._topic}"
                     )
@@ -304,8 +306,8 @@ class Server:
                 raise TypeError(f"the handler returned {type(value).__name__}; a reply is bytes")
         except Exception as error:
             log_callback_failure(self._handler, **message_log_fields(request))
-            if tracing := self._queue._tracing:  # noqa: SLF001 - the queue is the server's own
-                tracing.fail_current_span(error)
+            if tracer := self._queue._tracing:  # noqa: SLF001 - the queue is the server's own
+                tracer.fail_current_span(error)
             await self._reply(request, None, error)
             return
         try:

@@ -246,28 +246,28 @@ async def schedule_message(
     `message_id` identifies repeated requests. Raises TypeError, ValueError or ClientError.
     """
     check_text(message_id=message_id)
-    tracing = tracing_of(metadata.environment)
+    tracer = tracing_of(metadata.environment)
     headers = headers or ()
-    with tracing.send_span(topic, headers, "schedule") if tracing else nullcontext() as span:
-        encoded = record_encoder.encode_headers(span.headers if span else headers)
+    with tracer.send_span(topic, headers, "schedule") if tracer else nullcontext() as span:
+        encoded_headers = record_encoder.encode_headers(span.headers if span else headers)
         request = pb.ScheduleRequest(
             topic=topic_name(topic),
             id=message_id,
             key=checked_bytes("key", key),
             value=checked_bytes("value", value),
-            headers=Record.FromString(encoded).headers,
+            headers=Record.FromString(encoded_headers).headers,
             due=_due_time(delay, at),
         )
         return (await call_queue_service(metadata, request, pb.ScheduleResponse)).created
 
 
-def _due_time(delay: Duration | None, at: TimeMs | None) -> pb.DueTime:
-    if (delay is None) == (at is None):
-        raise ValueError(f"delay is {delay!r} and at is {at!r}; give one of them")
-    if at is None:
+def _due_time(delay: Duration | None, due_at: TimeMs | None) -> pb.DueTime:
+    if (delay is None) == (due_at is None):
+        raise ValueError(f"delay is {delay!r} and at is {due_at!r}; give one of them")
+    if due_at is None:
         return pb.DueTime(delay_ms=duration_ms("delay", delay, DELAY_MS_MAX))
     # The node refuses a time in the wrong unit, by its own clock.
-    return pb.DueTime(at_ms=to_unix_ms("at", at))
+    return pb.DueTime(at_ms=to_unix_ms("at", due_at))
 
 
 def checked_bytes(name: str, data: bytes | None) -> bytes | None:
@@ -284,7 +284,10 @@ def _message_from_proto(message: pb.ScheduledMessage) -> ScheduledMessage:
         message.due_at_ms,
         record.key if record.HasField("key") else None,
         record.value if record.HasField("value") else None,
-        tuple((h.name, h.value if h.HasField("value") else None) for h in record.headers),
+        tuple(
+            (header.name, header.value if header.HasField("value") else None)
+            for header in record.headers
+        ),
         message.state == pb.SCHEDULE_STATE_SENDING,
         message.owner,
         message.held_reason,

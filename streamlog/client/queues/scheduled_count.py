@@ -23,7 +23,7 @@ async def count_scheduled_messages(admin: Admin, queue: QueueDescription) -> int
     metadata, total = admin._metadata, 0  # noqa: SLF001 - this is a part of the client
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            for topic in dict.fromkeys(each.topic for each in queue.bindings):
+            for topic in dict.fromkeys(binding.topic for binding in queue.bindings):
                 request = pb.ListScheduledRequest(topic=topic, limit=0)
                 total += (
                     await call_queue_service(metadata, request, pb.ListScheduledResponse)

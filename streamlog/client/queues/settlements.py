@@ -89,7 +89,7 @@ class MessageSettler:
         Return False if this worker had lost the lease of any of them. Raises ClientError.
         """
         if (self._unsent_nowait_acks or self._pending_nowait_results) and any(
-            each.may_be_acknowledged for each in messages
+            message.may_be_acknowledged for message in messages
         ):  # The earlier acknowledgement comes first, and its result decides this one.
             self._send_nowait_acks()
             self.stream.request_results_now()
@@ -97,36 +97,36 @@ class MessageSettler:
         sent_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await _await_results(self._send(messages, how, for_ms, ""))
-            for each, result in zip(messages, results, strict=True):
+            for message, result in zip(messages, results, strict=True):
                 if result == pb.SETTLE_RESULT_OK:
-                    each.leased_at_s = sent_s
-                    each.lease_ms = each.lease_ms if for_ms is None else for_ms
+                    message.leased_at_s = sent_s
+                    message.lease_ms = message.lease_ms if for_ms is None else for_ms
                 else:
-                    log_lost_lease(each, "it had ended before it was extended")
+                    log_lost_lease(message, "it had ended before it was extended")
             return set(results) <= {pb.SETTLE_RESULT_OK}
         # An extension that this settlement overtakes has lost nothing.
-        watched = [each.is_lease_watched for each in messages]
+        lease_watched_flags = [message.is_lease_watched for message in messages]
         is_ack = how == pb.DISPOSITION_ACK
-        repeats = []
-        for each in messages:
-            repeats.append(is_ack and each.may_be_acknowledged)
-            each.may_be_acknowledged |= is_ack
-            each.is_lease_watched = False
+        repeat_flags = []
+        for message in messages:
+            repeat_flags.append(is_ack and message.may_be_acknowledged)
+            message.may_be_acknowledged |= is_ack
+            message.is_lease_watched = False
         try:
             results = await _await_results(
                 self._send(messages, how, for_ms, error_text(error), results_wait_ms)
             )
         finally:
-            for each, was_watched in zip(messages, watched, strict=True):
-                each.is_lease_watched = was_watched
+            for message, was_watched in zip(messages, lease_watched_flags, strict=True):
+                message.is_lease_watched = was_watched
         _log_late_settlements(messages, results, sent_s)
         are_all_settled = True
-        for each, result, is_repeat in zip(messages, results, repeats, strict=True):
-            each.is_settled = True
-            each.is_lease_watched = False
+        for message, result, is_repeat in zip(messages, results, repeat_flags, strict=True):
+            message.is_settled = True
+            message.is_lease_watched = False
             if result not in _SUCCESSES and not (is_repeat and result == pb.SETTLE_RESULT_GONE):
                 are_all_settled = False
-                each.may_be_acknowledged &= not is_ack
+                message.may_be_acknowledged &= not is_ack
         return are_all_settled
 
     def release(self, messages: Iterable[AnyMessage]) -> list[SettlementFuture]:
@@ -140,10 +140,10 @@ class MessageSettler:
             report_at_exit(self, self._loop)
         if not self._unsent_nowait_acks:
             self._loop.call_soon(self._send_nowait_acks)
-        for each in messages:
-            if each.may_be_acknowledged:
-                self._maybe_acked_receipts.add(each.receipt)
-            each.is_settled = each.may_be_acknowledged = True
+        for message in messages:
+            if message.may_be_acknowledged:
+                self._maybe_acked_receipts.add(message.receipt)
+            message.is_settled = message.may_be_acknowledged = True
         self._unsent_nowait_acks += messages
         self._unconfirmed_ack_count += len(messages)
 
@@ -157,7 +157,9 @@ class MessageSettler:
             await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S / 2)
         await self.stream.close()
         if tasks := [
-            each.send_task for each in (self._unary_settler, self._reject_settler) if each.send_task
+            settler.send_task
+            for settler in (self._unary_settler, self._reject_settler)
+            if settler.send_task
         ]:
             await asyncio.wait(tasks, timeout=max(0, deadline_s - loop.time()))
             for task in tasks:
@@ -182,7 +184,7 @@ class MessageSettler:
     def _on_nowait_ack_results(
         self,
         messages: list[AnyMessage],
-        repeats: set[bytes],
+        repeated_receipts: set[bytes],
         sent_s: float,
         outcome: SettlementFuture,
     ) -> None:
@@ -194,9 +196,9 @@ class MessageSettler:
             )
         elif results.count(pb.SETTLE_RESULT_OK) < len(results):
             _log_late_settlements(messages, results, sent_s)
-            for each, result in zip(messages, results, strict=True):
-                if result not in _SUCCESSES and each.receipt not in repeats:
-                    each.may_be_acknowledged = False
+            for message, result in zip(messages, results, strict=True):
+                if result not in _SUCCESSES and message.receipt not in repeated_receipts:
+                    message.may_be_acknowledged = False
         # The end of the event loop also causes ClientClosed.
         if self._loop is not None and not isinstance(results, ClientClosed):
             self._unconfirmed_ack_count -= len(messages)
@@ -204,39 +206,44 @@ class MessageSettler:
     def _send(
         self,
         messages: Iterable[AnyMessage],
-        how: pb.Disposition,
+        disposition: pb.Disposition,
         for_ms: int | None,
         error: str,
         results_wait_ms: int = 0,
     ) -> list[SettlementFuture]:
-        receipts = [each.receipt for each in messages]
-        step = SETTLE_RECEIPTS_MAX
+        receipts = [message.receipt for message in messages]
+        chunk_size = SETTLE_RECEIPTS_MAX
         create_future = asyncio.get_running_loop().create_future
-        pending = [
+        pending_settlements = [
             (
-                pb.Settlement(receipts=part, disposition=how, duration_ms=for_ms, error=error),
+                pb.Settlement(
+                    receipts=receipt_chunk, disposition=disposition, duration_ms=for_ms, error=error
+                ),
                 create_future(),
             )
-            for part in (receipts[first : first + step] for first in range(0, len(receipts), step))
+            for receipt_chunk in (
+                receipts[start_index : start_index + chunk_size]
+                for start_index in range(0, len(receipts), chunk_size)
+            )
         ]
-        if how == pb.DISPOSITION_REJECT:
-            self._reject_settler.add(pending)
+        if disposition == pb.DISPOSITION_REJECT:
+            self._reject_settler.add(pending_settlements)
         elif (
             self.stream.is_open and self._unary_settler.send_task is None
         ):  # This keeps their order.
-            for each in pending:
-                self.stream.settle(each, results_wait_ms)
+            for pending_settlement in pending_settlements:
+                self.stream.settle(pending_settlement, results_wait_ms)
         else:
-            self._unary_settler.add(pending)
-        return [outcome for _, outcome in pending]
+            self._unary_settler.add(pending_settlements)
+        return [outcome for _, outcome in pending_settlements]
 
 
 async def _await_results(outcomes: list[SettlementFuture]) -> list[pb.SettleResult]:
     results: list[pb.SettleResult] = []
     for outcome in outcomes:
-        if isinstance(settled := await outcome, ClientError):
-            raise settled
-        results += settled
+        if isinstance(results_or_error := await outcome, ClientError):
+            raise results_or_error
+        results += results_or_error
     return results
 
 
@@ -246,8 +253,8 @@ def _log_late_settlements(
     """Log a warning for each message whose lease had ended before it was settled."""
     if results.count(pb.SETTLE_RESULT_OK) == len(results):
         return
-    for each, result in zip(messages, results, strict=True):
+    for message, result in zip(messages, results, strict=True):
         # GONE is also the answer to a settlement that had to be sent twice.
-        is_late = sent_s >= each.leased_at_s + each.lease_ms / 1_000
+        is_late = sent_s >= message.leased_at_s + message.lease_ms / 1_000
         if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
-            log_lost_lease(each, "it had ended before the message was settled")
+            log_lost_lease(message, "it had ended before the message was settled")

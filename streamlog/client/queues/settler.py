@@ -60,15 +60,15 @@ class UnarySettler:
 
     async def _send_next_batch(self) -> None:
         request = pb.SettleRequest(queue=self._queue)
-        room = SETTLE_RECEIPTS_MAX
+        free_receipt_count = SETTLE_RECEIPTS_MAX
         for settlement, _ in self._waiting:
-            if (room := room - len(settlement.receipts)) < 0:
+            if (free_receipt_count := free_receipt_count - len(settlement.receipts)) < 0:
                 break
             request.settlements.append(settlement)
 
         def note_repeat() -> None:
-            sent = islice(self._waiting, len(request.settlements))
-            self._possibly_applied_settlements.update(outcome for _, outcome in sent)
+            sent_settlements = islice(self._waiting, len(request.settlements))
+            self._possibly_applied_settlements.update(outcome for _, outcome in sent_settlements)
 
         response = await call_queue_service(self._metadata, request, pb.SettleResponse, note_repeat)
         results = iter(response.results)
@@ -78,7 +78,10 @@ class UnarySettler:
     def _complete_oldest_settlement(self, result: list[pb.SettleResult] | ClientError) -> None:
         _, outcome = self._waiting.popleft()
         if outcome in self._possibly_applied_settlements and not isinstance(result, ClientError):
-            result = [GONE_WHEN_REPEATED if r == pb.SETTLE_RESULT_GONE else r for r in result]
+            result = [
+                GONE_WHEN_REPEATED if receipt_result == pb.SETTLE_RESULT_GONE else receipt_result
+                for receipt_result in result
+            ]
         self._possibly_applied_settlements.discard(outcome)
         if not outcome.done():
             outcome.set_result(result)

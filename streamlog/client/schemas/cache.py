@@ -174,28 +174,34 @@ class SchemaCache:
         try:
             return await self._admin.get_schema(schema_id)
         except ClientError as error:
-            is_old = error.reason == Reason.UNSUPPORTED_VERSION.name or error.code == UNIMPLEMENTED
-            if not is_old and (self._expects_schemas or "is_empty" not in error.metadata):
+            is_old_node = (
+                error.reason == Reason.UNSUPPORTED_VERSION.name or error.code == UNIMPLEMENTED
+            )
+            if not is_old_node and (self._expects_schemas or "is_empty" not in error.metadata):
                 raise
-        unknown = Reason.UNKNOWN_SCHEMA
+        reason = Reason.UNKNOWN_SCHEMA
         message = "the schema is unknown, because the cluster has no schemas"
-        raise RegistryAbsent(message, reason=unknown.name, code=unknown.info.code)
+        raise RegistryAbsent(message, reason=reason.name, code=reason.info.code)
 
     async def _fetch_references(
-        self, references: Iterable[SchemaReference], found: _ReferencedSchemas
+        self, references: Iterable[SchemaReference], referenced_schemas: _ReferencedSchemas
     ) -> _ReferencedSchemas:
-        """Fetch the referenced schemas recursively into `found`, and return `found`."""
-        for each in references:
-            if (each.subject, each.version) not in found:
-                registered = await self._admin.get_subject_version(
-                    each.subject, each.version or "latest", include_deleted=bool(each.version)
+        """Fetch the referenced schemas recursively into `referenced_schemas`, and return `referenced_schemas`."""
+        for reference in references:
+            if (reference.subject, reference.version) not in referenced_schemas:
+                registered_schema = await self._admin.get_subject_version(
+                    reference.subject,
+                    reference.version or "latest",
+                    include_deleted=bool(reference.version),
                 )
-                await self._fetch_references(registered.schema.references, found)
-                found[each.subject, each.version] = registered.schema
-                if len(found) > REFERENCES_MAX:
-                    why = f"the schema refers to more than {REFERENCES_MAX} schemas"
-                    raise local_error(Reason.INVALID_SCHEMA, why)
-        return found
+                await self._fetch_references(
+                    registered_schema.schema.references, referenced_schemas
+                )
+                referenced_schemas[reference.subject, reference.version] = registered_schema.schema
+                if len(referenced_schemas) > REFERENCES_MAX:
+                    error_message = f"the schema refers to more than {REFERENCES_MAX} schemas"
+                    raise local_error(Reason.INVALID_SCHEMA, error_message)
+        return referenced_schemas
 
     async def _parse(self, definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
         try:
@@ -206,11 +212,13 @@ class SchemaCache:
         return schema
 
     def _store(self, schema_id: int, schema: Schema, sources: _ReferencedSchemas) -> Schema:
-        old = self._evict(schema_id)
+        previous_schema = self._evict(schema_id)
         self._cached_errors.pop(schema_id, None)
-        if old is not None and old.fingerprint == schema.fingerprint:
-            schema = old  # Callers may have cached things by the identity of the schema.
-        size_bytes = len(schema.canonical) + sum(len(each.text) for each in sources.values())
+        if previous_schema is not None and previous_schema.fingerprint == schema.fingerprint:
+            schema = (
+                previous_schema  # Callers may have cached things by the identity of the schema.
+            )
+        size_bytes = len(schema.canonical) + sum(len(source.text) for source in sources.values())
         while self._entries and (
             len(self._entries) >= SCHEMAS_MAX or self._size_bytes + size_bytes > SCHEMAS_BYTES_MAX
         ):
@@ -235,12 +243,17 @@ class SchemaCache:
 
 
 def _parse_with_references(definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
-    parsed: dict[tuple[str, int | None], Schema] = {}
+    parsed_schemas: dict[tuple[str, int | None], Schema] = {}
 
-    def one(each: SchemaDefinition) -> Schema:
-        references = {ref.name: parsed[ref.subject, ref.version] for ref in each.references}
-        return parse(each.schema_type.upper(), each.text, references, lenient=True)
+    def one(schema_definition: SchemaDefinition) -> Schema:
+        references = {
+            reference.name: parsed_schemas[reference.subject, reference.version]
+            for reference in schema_definition.references
+        }
+        return parse(
+            schema_definition.schema_type.upper(), schema_definition.text, references, lenient=True
+        )
 
     for key, source in sources.items():
-        parsed[key] = one(source)
+        parsed_schemas[key] = one(source)
     return one(definition)

@@ -62,16 +62,20 @@ class LenientDecoder:
     async def load(self, values: Iterable[bytes | None]) -> None:
         """Fetch the schemas whose ids these keys and values carry. `decode` reports any failures."""
         headers = {value[:5] for value in values if value and value[0] == 0}
-        ids = sorted(found[0] for found in map(split_header, headers) if found and found[0])
-        misses = 0
+        ids = sorted(
+            parsed_header[0]
+            for parsed_header in map(split_header, headers)
+            if parsed_header and parsed_header[0]
+        )
+        failed_lookup_count = 0
         # Registered ids are small, so they come before the ids that binary values seem to have.
         for schema_id in ids:
             self._schemas_by_id.pop(schema_id, None)
             if (schema := self._cache.get_if_fresh(schema_id)) is not None:
                 self._schemas_by_id[schema_id] = schema
-            elif misses < FAILED_LOOKUPS_MAX:
+            elif failed_lookup_count < FAILED_LOOKUPS_MAX:
                 outcome = self._schemas_by_id[schema_id] = await self._fetch(schema_id)
-                misses += isinstance(outcome, str)
+                failed_lookup_count += isinstance(outcome, str)
         while len(self._schemas_by_id) > len(ids) + EARLIER_IDS_MAX:
             del self._schemas_by_id[next(iter(self._schemas_by_id))]
 
@@ -82,9 +86,14 @@ class LenientDecoder:
 
         With `native`, fields have Python types such as datetime. By default, they have JSON's types.
         """
-        if not value or value[0] or (found := split_header(value)) is None or not found[0]:
+        if (
+            not value
+            or value[0]
+            or (id_and_payload := split_header(value)) is None
+            or not id_and_payload[0]
+        ):
             return None
-        schema_id, payload = found
+        schema_id, payload = id_and_payload
         schema = self._schemas_by_id.get(schema_id, _NOT_LOADED)
         if schema is None:
             return None

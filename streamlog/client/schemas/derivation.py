@@ -81,18 +81,20 @@ class _SchemaDeriver:
             raise TypeError(f"Two different classes have the name {name}. Rename one")
         return name, is_new
 
-    def _check_derivable(self, shape: TypeShape, where: str) -> None:
+    def _check_derivable(self, shape: TypeShape, location: str) -> None:
         if shape.kind == "map" and _scalar_type_of(shape.children[0]) is not str:
-            raise TypeError(f"The keys of {where} must be strings. {_OWN_SCHEMA_HINT}")
+            raise TypeError(f"The keys of {location} must be strings. {_OWN_SCHEMA_HINT}")
         if shape.kind == "other" or (shape.kind == "choice" and _scalar_type_of(shape) is None):
             kind = shape.python.__name__ if isinstance(shape.python, type) else shape.python
-            raise TypeError(f"No schema can be derived for {kind} in {where}. {_OWN_SCHEMA_HINT}")
-        records = [each for each in shape.children if each.kind == "record"]
-        for one, other in combinations(records, 2):
-            if _distinguishing_fields(one) == _distinguishing_fields(other):
+            raise TypeError(
+                f"No schema can be derived for {kind} in {location}. {_OWN_SCHEMA_HINT}"
+            )
+        records = [child for child in shape.children if child.kind == "record"]
+        for first_record, second_record in combinations(records, 2):
+            if _distinguishing_fields(first_record) == _distinguishing_fields(second_record):
                 raise TypeError(
-                    f"{one.python.__name__} and {other.python.__name__} have the same fields, so a"
-                    f" reader of {where} could not tell them apart. Give each a field with a Literal string"
+                    f"{first_record.python.__name__} and {second_record.python.__name__} have the same fields, so a"
+                    f" reader of {location} could not tell them apart. Give each a field with a Literal string"
                 )
 
 
@@ -117,40 +119,40 @@ class _AvroSchemaDeriver(_SchemaDeriver):
         if shape.kind == "choice":
             return {"type": "enum", "name": name, "symbols": to_plain_value(shape.choices)}
         fields = [
-            self._field_schema(each, f"the field {name}.{each.name}") for each in shape.fields
+            self._field_schema(field, f"the field {name}.{field.name}") for field in shape.fields
         ]
         return {"type": "record", "name": name, "fields": fields}
 
-    def _union_schema(self, shape: TypeShape, where: str) -> list[Any]:
+    def _union_schema(self, shape: TypeShape, location: str) -> list[Any]:
         branches: dict[str, tuple[TypeShape, Any]] = {}
         for child in shape.children:
-            branch = self.of(child, where)
+            branch = self.of(child, location)
             label = str(branch.get("name", branch["type"]) if isinstance(branch, dict) else branch)
-            first, known = branches.setdefault(label, (child, branch))
-            if known != branch:
+            earlier_child, earlier_branch = branches.setdefault(label, (child, branch))
+            if earlier_branch != branch:
                 raise TypeError(
-                    f"Avro cannot have both {first.name} and {child.name} in {where}, because it"
+                    f"Avro cannot have both {earlier_child.name} and {child.name} in {location}, because it"
                     f" stores both as {label}. Keep one of them, or give each its own field"
                 )
         return [branch for _, branch in branches.values()]
 
-    def _field_schema(self, field: ShapeField, where: str) -> dict[str, Any]:
+    def _field_schema(self, field: ShapeField, location: str) -> dict[str, Any]:
         shape = field.shape
         default = _schema_default_of(field)
         if shape.kind == "union":
             # Older Avro libraries need the default's type to be the first of a union.
-            first = None if default is MISSING else _union_member_for_value(shape, default)
-            children = sorted(shape.children, key=lambda each: each is not first)
+            default_member = None if default is MISSING else _union_member_for_value(shape, default)
+            children = sorted(shape.children, key=lambda child: child is not default_member)
             shape = TypeShape("union", shape.python, tuple(children))
-        described = {"name": field.name, "type": self.of(shape, where)}
+        field_schema = {"name": field.name, "type": self.of(shape, location)}
         if default is not MISSING:
             try:
                 ObjectBuilder(is_json=False).build(shape, default)
-                described["default"] = _avro_default(shape, default)
+                field_schema["default"] = _avro_default(shape, default)
             except ValueError as error:
                 problem = error.problem if isinstance(error, InvalidPayload) else f"must be {error}"
-                raise TypeError(f"The default of {where} {problem}") from None
-        return described
+                raise TypeError(f"The default of {location} {problem}") from None
+        return field_schema
 
 
 class _JsonSchemaDeriver(_SchemaDeriver):
@@ -163,30 +165,30 @@ class _JsonSchemaDeriver(_SchemaDeriver):
 
     def root_schema(self) -> dict[str, Any]:
         root = self._root
-        own = (
+        value_schema = (
             self._object_schema(root)
             if root.kind == "record"
             else self._schema_for(root, "the value")
         )
         definitions = {"definitions": self._definitions} if self._definitions else {}
-        return {"$schema": "http://json-schema.org/draft-07/schema#", **own, **definitions}
+        return {"$schema": "http://json-schema.org/draft-07/schema#", **value_schema, **definitions}
 
-    def _schema_for(self, shape: TypeShape, where: str) -> dict[str, Any]:
+    def _schema_for(self, shape: TypeShape, location: str) -> dict[str, Any]:
         if shape.python is Any:
             return {}
-        self._check_derivable(shape, where)
+        self._check_derivable(shape, location)
         if shape.kind == "scalar":
             return _JSON_TYPES[shape.python]
         if shape.kind == "choice":
             return {"enum": to_plain_value(shape.choices)}
         if shape.kind == "union":
-            return {"anyOf": [self._schema_for(each, where) for each in shape.children]}
+            return {"anyOf": [self._schema_for(child, location) for child in shape.children]}
         if shape.kind == "list":
-            return {"type": "array", "items": self._schema_for(shape.children[0], where)}
+            return {"type": "array", "items": self._schema_for(shape.children[0], location)}
         if shape.kind == "map":
             return {
                 "type": "object",
-                "additionalProperties": self._schema_for(shape.children[1], where),
+                "additionalProperties": self._schema_for(shape.children[1], location),
             }
         if shape is self._root:
             return {"$ref": "#"}
@@ -200,18 +202,18 @@ class _JsonSchemaDeriver(_SchemaDeriver):
         properties = {}
         for field in shape.fields:
             default = _schema_default_of(field)
-            described = self._schema_for(field.shape, f"the field {name}.{field.name}")
-            properties[field.name] = described | (
+            field_schema = self._schema_for(field.shape, f"the field {name}.{field.name}")
+            properties[field.name] = field_schema | (
                 {} if default is MISSING else {"default": default}
             )
-        required = [
-            each for each in shape.fields if each.is_required and not each.shape.is_optional
+        required_fields = [
+            field for field in shape.fields if field.is_required and not field.shape.is_optional
         ]
         return {
             "title": name,
             "type": "object",
             "properties": properties,
-            "required": [each.name for each in required],
+            "required": [field.name for field in required_fields],
             # Only a closed object can gain a property at the level BACKWARD.
             "additionalProperties": False,
         }
@@ -231,7 +233,9 @@ def _scalar_type_of(shape: TypeShape) -> type | None:
 def _is_avro_enum(shape: TypeShape) -> bool:
     is_enum = shape.kind == "choice"
     symbols = to_plain_value(shape.choices)
-    return is_enum and all(isinstance(each, str) and _AVRO_NAME.fullmatch(each) for each in symbols)
+    return is_enum and all(
+        isinstance(symbol, str) and _AVRO_NAME.fullmatch(symbol) for symbol in symbols
+    )
 
 
 def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
@@ -239,7 +243,7 @@ def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
 
     Two classes in a union can be told apart only if these differ.
     """
-    return {each.name: each.shape.choices for each in record.fields}
+    return {field.name: field.shape.choices for field in record.fields}
 
 
 def _schema_default_of(field: ShapeField) -> Any:
@@ -247,7 +251,7 @@ def _schema_default_of(field: ShapeField) -> Any:
 
 
 def _union_member_for_value(union: TypeShape, value: Any) -> TypeShape | None:
-    for branch in sorted(union.children, key=lambda each: each.python is not type(value)):
+    for branch in sorted(union.children, key=lambda child: child.python is not type(value)):
         try:
             ObjectBuilder(is_json=False).build(branch, value)
         except InvalidPayload:
@@ -264,14 +268,18 @@ def _avro_default(shape: TypeShape, value: Any) -> Any:
     if shape.kind == "union":
         return _avro_default(_union_member_for_value(shape, value) or shape.children[0], value)
     if shape.kind == "list":
-        return [_avro_default(shape.children[0], each) for each in value]
+        return [_avro_default(shape.children[0], element) for element in value]
     if shape.kind == "map":
-        return {key: _avro_default(shape.children[1], each) for key, each in value.items()}
+        return {
+            key: _avro_default(shape.children[1], entry_value) for key, entry_value in value.items()
+        }
     if shape.kind == "record":
-        present = [each for each in shape.fields if each.name in value]
-        return {each.name: _avro_default(each.shape, value[each.name]) for each in present}
-    if shape.kind == "scalar" and isinstance(logical := _AVRO_TYPES[shape.python], dict):
+        present_fields = [field for field in shape.fields if field.name in value]
+        return {
+            field.name: _avro_default(field.shape, value[field.name]) for field in present_fields
+        }
+    if shape.kind == "scalar" and isinstance(avro_type := _AVRO_TYPES[shape.python], dict):
         value = encode_logical_value(
-            AvroType(logical["type"], properties=logical), logical["logicalType"], value
+            AvroType(avro_type["type"], properties=avro_type), avro_type["logicalType"], value
         )
     return value.decode("latin-1") if isinstance(value, bytes) else value

@@ -31,13 +31,13 @@ class SchemaDeserializer:
         self._message_class = into if is_protobuf_class(into) else None
         self._result_shape = None
         if into is not None and self._message_class is None:
-            wanted = (
+            expected_types = (
                 "a dataclass, a Pydantic model, a Protobuf message class, or a type such as str"
             )
-            check_class("into", into, wanted)
+            check_class("into", into, expected_types)
             self._result_shape = shape_of(into)
             if self._result_shape.kind == "other":
-                raise TypeError(f"into is {into!r:.100}; give {wanted}")
+                raise TypeError(f"into is {into!r:.100}; give {expected_types}")
 
     @property
     def _schema_deserializer(self) -> SchemaDeserializer:
@@ -103,9 +103,9 @@ class SchemaDeserializer:
 
     def _lacks_schema(self, header: bytes) -> bool:
         """Return whether the schema id in a value's first bytes must be fetched before deserializing."""
-        return (found := split_header(header)) is not None and not self._cache.has_fresh_result(
-            found[0]
-        )
+        return (
+            parsed_header := split_header(header)
+        ) is not None and not self._cache.has_fresh_result(parsed_header[0])
 
     async def _fetch_schema(self, header: bytes) -> None:
         """Fetch the schema whose id is in a value's first bytes into the cache. Raises ClientError.
@@ -123,9 +123,9 @@ def _split_id_and_payload(data: bytes) -> tuple[int, bytes]:
         raise TypeError(
             f"data is of type {type(data).__name__}; give the bytes of a key or a value"
         )
-    if (found := split_header(bytes(data))) is None:
+    if (id_and_payload := split_header(bytes(data))) is None:
         raise SchemaMismatch(
             f"The bytes begin with {bytes(data[:20])!r}, and not with the id of a schema. They were"
             " not written by a serializer of the schema registry."
         )
-    return found
+    return id_and_payload

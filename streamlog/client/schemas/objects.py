@@ -44,27 +44,28 @@ def to_plain_value(value: Any, depth: int = 0) -> Any:
     Objects become dicts, enum members their values, and sets lists. Raises InvalidPayload if the value
     is nested too deeply, as one that contains itself is.
     """
-    kind = type(value)
-    if kind in _PLAIN_TYPES:
+    value_type = type(value)
+    if value_type in _PLAIN_TYPES:
         return value
     if depth > DEPTH_MAX:
         raise InvalidPayload(f"is nested deeper than the limit of {DEPTH_MAX} levels")
     depth += 1
     if isinstance(value, Mapping):
         return {
-            to_plain_value(key, depth): to_plain_value(each, depth) for key, each in value.items()
+            to_plain_value(key, depth): to_plain_value(entry_value, depth)
+            for key, entry_value in value.items()
         }
     if isinstance(value, Enum):
         return to_plain_value(value.value, depth)
     if isinstance(value, list | tuple):
-        return [to_plain_value(each, depth) for each in value]
+        return [to_plain_value(element, depth) for element in value]
     if isinstance(value, set | frozenset):
         # Equal keys must give equal bytes in every process, whatever its hash seed is.
-        return sorted((to_plain_value(each, depth) for each in value), key=repr)
-    if dataclasses.is_dataclass(kind):
-        fields = dataclasses.fields(kind)
-        return {each.name: to_plain_value(getattr(value, each.name), depth) for each in fields}
-    if is_pydantic_model(kind):
+        return sorted((to_plain_value(element, depth) for element in value), key=repr)
+    if dataclasses.is_dataclass(value_type):
+        fields = dataclasses.fields(value_type)
+        return {field.name: to_plain_value(getattr(value, field.name), depth) for field in fields}
+    if is_pydantic_model(value_type):
         return to_plain_value(
             value.model_dump(by_alias=True, round_trip=True, warnings=False), depth
         )
@@ -98,14 +99,17 @@ class ObjectBuilder:
         elif shape.kind == "union":
             return self.choose_union_branch(shape, value)[1]
         elif shape.kind == "list" and isinstance(value, list):
-            (item,) = shape.children
-            items = [self._build_nested(at, item, each) for at, each in enumerate(value)]
-            return items if self._dry_run else shape.python(items)
+            (element_shape,) = shape.children
+            elements = [
+                self._build_nested(index, element_shape, element)
+                for index, element in enumerate(value)
+            ]
+            return elements if self._dry_run else shape.python(elements)
         elif shape.kind == "map" and isinstance(value, dict):
-            keys, item = shape.children
+            key_shape, element_shape = shape.children
             return {
-                self.build(keys, key): self._build_nested(str(key), item, each)
-                for key, each in value.items()
+                self.build(key_shape, key): self._build_nested(str(key), element_shape, entry_value)
+                for key, entry_value in value.items()
             }
         elif shape.kind == "choice":
             if (member := _find_enum_or_literal(shape, value)) is not dataclasses.MISSING:
@@ -130,7 +134,7 @@ class ObjectBuilder:
         """
         errors = []
         for branch in sorted(
-            shape.children, key=lambda each: not _matches_without_conversion(each, value)
+            shape.children, key=lambda child: not _matches_without_conversion(child, value)
         ):
             try:
                 return branch, self.build(branch, value)
@@ -144,39 +148,41 @@ class ObjectBuilder:
         )
 
     def _build_record(self, shape: TypeShape, value: dict[str, Any]) -> Any:
-        kind = shape.python
-        validates = is_pydantic_model(shape.python)
+        record_class = shape.python
+        is_pydantic = is_pydantic_model(shape.python)
         arguments: dict[str, Any] = {}
         attributes: dict[str, Any] = {}
         for field in shape.fields:
             if field.name in value:
                 try:
-                    made = self._build_nested(field.name, field.shape, value[field.name])
+                    field_value = self._build_nested(field.name, field.shape, value[field.name])
                 except InvalidPayload:
                     # No model validates in a dry run, so a Literal must select the branch here.
-                    if not validates or (self._dry_run and field.shape.kind == "choice"):
+                    if not is_pydantic or (self._dry_run and field.shape.kind == "choice"):
                         raise
-                    made = value[field.name]  # The model's own validators may accept it.
+                    field_value = value[field.name]  # The model's own validators may accept it.
             elif not field.is_required:
                 continue
             elif field.shape.is_optional:
-                made = None
+                field_value = None
             else:
-                problem = f"is missing, and it has no default in {kind.__name__}"
+                problem = f"is missing, and it has no default in {record_class.__name__}"
                 raise InvalidPayload(problem, [field.name])
             if self._dry_run:
-                arguments[field.name] = made
+                arguments[field.name] = field_value
             elif not field.is_argument:
-                attributes[field.attribute] = made
+                attributes[field.attribute] = field_value
             else:
                 _set_nested(
-                    arguments, (field.attribute,) if shape.by_name else field.argument_path, made
+                    arguments,
+                    (field.attribute,) if shape.by_name else field.argument_path,
+                    field_value,
                 )
         if self._dry_run:
             return arguments
-        result = _instantiate_class(shape, arguments, validates=validates)
-        for name, each in attributes.items():
-            object.__setattr__(result, name, each)
+        result = _instantiate_class(shape, arguments, validates=is_pydantic)
+        for name, attribute_value in attributes.items():
+            object.__setattr__(result, name, attribute_value)
         return result
 
 
@@ -187,8 +193,8 @@ def _set_nested(arguments: dict[Any, Any], path: tuple[str | int, ...], value: A
     """
     if len(path) == 1:
         arguments[path[0]] = value
-    elif isinstance(inner := arguments.setdefault(path[0], {}), dict):
-        _set_nested(inner, path[1:], value)
+    elif isinstance(nested_arguments := arguments.setdefault(path[0], {}), dict):
+        _set_nested(nested_arguments, path[1:], value)
 
 
 def _instantiate_class(shape: TypeShape, arguments: dict[str, Any], *, validates: bool) -> Any:
@@ -196,15 +202,17 @@ def _instantiate_class(shape: TypeShape, arguments: dict[str, Any], *, validates
 
     If the class refuses them, raise InvalidPayload, which names the field as the schema does.
     """
-    kind = shape.python
+    record_class = shape.python
     try:
         if shape.by_name:
-            return kind.model_validate(arguments, by_alias=False, by_name=True)
-        return kind.model_validate(arguments) if validates else kind(**arguments)
+            return record_class.model_validate(arguments, by_alias=False, by_name=True)
+        return record_class.model_validate(arguments) if validates else record_class(**arguments)
     except (ValueError, TypeError) as error:
-        first = error.errors()[0] if validates and hasattr(error, "errors") else {}
-        problem = f"is refused by {kind.__name__} ({shorten(first.get('msg', str(error)))})"
-        path = first.get("loc", ())
+        first_error = error.errors()[0] if validates and hasattr(error, "errors") else {}
+        problem = (
+            f"is refused by {record_class.__name__} ({shorten(first_error.get('msg', str(error)))})"
+        )
+        path = first_error.get("loc", ())
         for field in shape.fields:
             argument_path = (field.attribute,) if shape.by_name else field.argument_path
             if path[: len(argument_path)] == argument_path:
@@ -215,29 +223,29 @@ def _instantiate_class(shape: TypeShape, arguments: dict[str, Any], *, validates
 
 def _find_enum_or_literal(shape: TypeShape, value: Any) -> Any:
     """Return the enum member or the `Literal` value that a decoded value matches, or MISSING."""
-    for each in shape.choices:
-        if to_plain_value(each) == value:
-            return each
-    for each in shape.choices:  # Protobuf's enums arrive as names.
-        if isinstance(each, Enum) and each.name == value:
-            return each
+    for choice in shape.choices:
+        if to_plain_value(choice) == value:
+            return choice
+    for choice in shape.choices:  # Protobuf's enums arrive as names.
+        if isinstance(choice, Enum) and choice.name == value:
+            return choice
     if type(value) is int and isinstance(shape.python, type) and issubclass(shape.python, Flag):
         with suppress(ValueError):
-            if to_plain_value(combined := shape.python(value)) == value:
-                return combined
+            if to_plain_value(combined_flags := shape.python(value)) == value:
+                return combined_flags
     return dataclasses.MISSING
 
 
 def _matches_without_conversion(shape: TypeShape, value: Any) -> bool:
     if shape.kind == "record":
-        return isinstance(value, dict) and value.keys() == {each.name for each in shape.fields}
+        return isinstance(value, dict) and value.keys() == {field.name for field in shape.fields}
     return type(value) is shape.python
 
 
 def _describe_expected_type(shape: TypeShape) -> str:
     if shape.kind == "choice":
         return shorten(
-            f"one of {', '.join(short_repr(to_plain_value(each)) for each in shape.choices)}"
+            f"one of {', '.join(short_repr(to_plain_value(choice)) for choice in shape.choices)}"
         )
     if shape.kind == "union":
         return " or ".join(map(_describe_expected_type, shape.children))

@@ -64,199 +64,228 @@ class RoundTripChecker:
         if self._avro_validation_suffices or _is_sure_to_read_back(self._shape, data):
             return
         # Encoding has validated the JSON already.
-        decoded = (
+        decoded_value = (
             json.loads(payload) if self._is_json else self._schema.decode(payload, native=True)
         )
         if native:
-            self._check_reads_back(self._shape, written, data, decoded)
+            self._check_reads_back(self._shape, written, data, decoded_value)
         else:
-            self._reader.build(self._shape, decoded)
+            self._reader.build(self._shape, decoded_value)
 
-    def _check_reads_back(self, shape: TypeShape, written: Any, data: Any, decoded: Any) -> None:
-        if data is None:
+    def _check_reads_back(
+        self, shape: TypeShape, written_value: Any, plain_value: Any, decoded_value: Any
+    ) -> None:
+        if plain_value is None:
             return
         if shape.kind == "union":
-            branch = self._check_union_member_reads_back(shape, written, decoded)
-            if not self._is_json and _is_tagged_union_value(data, decoded):
-                ((label, written),) = _pair_keys_with_originals(written, data)
-                data = data[label]
-            self._check_reads_back(branch, written, data, decoded)
+            branch = self._check_union_member_reads_back(shape, written_value, decoded_value)
+            if not self._is_json and _is_tagged_union_value(plain_value, decoded_value):
+                ((label, written_value),) = _pair_keys_with_originals(written_value, plain_value)
+                plain_value = plain_value[label]
+            self._check_reads_back(branch, written_value, plain_value, decoded_value)
         elif shape.kind == "choice":
-            if to_plain_value(member := self._dry_run_builder.build(shape, decoded)) != data:
+            if (
+                to_plain_value(member := self._dry_run_builder.build(shape, decoded_value))
+                != plain_value
+            ):
                 raise InvalidPayload(
-                    f"is {short_repr(data)}, which would be read as {short_repr(member)}"
+                    f"is {short_repr(plain_value)}, which would be read as {short_repr(member)}"
                 )
-        elif shape.kind == "other" and not isinstance(written, Mapping | type(decoded)):
+        elif shape.kind == "other" and not isinstance(written_value, Mapping | type(decoded_value)):
             advice = "Annotate the field with that type, or convert the value"
-            raise _wrong_type_error(written, type(decoded).__name__, type(written).__name__, advice)
+            raise _wrong_type_error(
+                written_value, type(decoded_value).__name__, type(written_value).__name__, advice
+            )
         elif shape.kind == "record":
-            self._check_fields_read_back(shape, written, data, decoded)
-        elif isinstance(decoded, dict | list) and type(data) is type(decoded):
-            self._check_items_read_back(shape, written, data, decoded)
+            self._check_fields_read_back(shape, written_value, plain_value, decoded_value)
+        elif isinstance(decoded_value, dict | list) and type(plain_value) is type(decoded_value):
+            self._check_items_read_back(shape, written_value, plain_value, decoded_value)
         else:
-            read = type(self._dry_run_builder.build(shape, decoded))
-            if not isinstance(data, (read, *_SUBSTITUTE_TYPES.get(read, ()))):
-                advice = f"Convert it to {read.__name__}"
-                raise _wrong_type_error(data, read.__name__, type(data).__name__, advice)
+            read_type = type(self._dry_run_builder.build(shape, decoded_value))
+            if not isinstance(plain_value, (read_type, *_SUBSTITUTE_TYPES.get(read_type, ()))):
+                advice = f"Convert it to {read_type.__name__}"
+                raise _wrong_type_error(
+                    plain_value, read_type.__name__, type(plain_value).__name__, advice
+                )
 
     def _check_union_member_reads_back(
-        self, union: TypeShape, written: Any, decoded: Any
+        self, union: TypeShape, written_value: Any, decoded_value: Any
     ) -> TypeShape:
         """Return the member of a union type as which a deserializer would read the value.
 
         Raises InvalidPayload if the application wrote the value as a different member.
         """
-        if len(branches := _non_null_branches(union)) == 1 and decoded is not None:
+        if len(branches := _non_null_branches(union)) == 1 and decoded_value is not None:
             return branches[0]
-        chosen, read = self._dry_run_builder.choose_union_branch(union, decoded)
-        if chosen.kind in ("scalar", "choice") and read == written:
-            return chosen
-        own = [each for each in branches if _has_exact_type(each, written)]
-        own = own or [each for each in branches if _is_instance(each, written)]
+        chosen_branch, read_value = self._dry_run_builder.choose_union_branch(union, decoded_value)
+        if chosen_branch.kind in ("scalar", "choice") and read_value == written_value:
+            return chosen_branch
+        written_branches = [branch for branch in branches if _has_exact_type(branch, written_value)]
+        written_branches = written_branches or [
+            branch for branch in branches if _is_instance(branch, written_value)
+        ]
         # A value without a branch of its own stands for another type, as a dict may for a class.
-        if own and chosen not in own:
+        if written_branches and chosen_branch not in written_branches:
             advice = "Wrap the union's types in classes that have different fields"
-            raise _wrong_type_error(written, chosen.name, own[0].name, advice)
-        return chosen
+            raise _wrong_type_error(
+                written_value, chosen_branch.name, written_branches[0].name, advice
+            )
+        return chosen_branch
 
     def _check_items_read_back(
-        self, shape: TypeShape, written: Any, data: Any, decoded: Any
+        self, shape: TypeShape, written_value: Any, plain_value: Any, decoded_value: Any
     ) -> None:
-        item = shape.children[-1] if shape.children else shape  # The parts of Any are Any.
-        for step, part in _pair_keys_with_originals(written, data):
-            if isinstance(data, dict) and not isinstance(step, str):
+        element_shape = shape.children[-1] if shape.children else shape  # The parts of Any are Any.
+        for step, written_part in _pair_keys_with_originals(written_value, plain_value):
+            if isinstance(plain_value, dict) and not isinstance(step, str):
                 raise InvalidPayload(f"has the key {short_repr(step)}, which is not a string")
-            if isinstance(data, dict) and step not in decoded:
+            if isinstance(plain_value, dict) and step not in decoded_value:
                 raise InvalidPayload(
                     f"has the key {short_repr(step)}, which would not be read back"
                 )
             try:
                 if shape.kind == "map":
                     self._dry_run_builder.build(shape.children[0], str(step))
-                self._check_reads_back(item, part, data[step], decoded[step])
+                self._check_reads_back(
+                    element_shape, written_part, plain_value[step], decoded_value[step]
+                )
             except InvalidPayload as error:
                 error.path.insert(0, step)
                 raise
 
     def _check_fields_read_back(
-        self, shape: TypeShape, written: Any, data: Any, decoded: Any
+        self, shape: TypeShape, written_value: Any, plain_value: Any, decoded_value: Any
     ) -> None:
         for field in shape.fields:
-            if (name := field.name) not in data or name not in decoded:
+            if (name := field.name) not in plain_value or name not in decoded_value:
                 continue
-            if isinstance(written, Mapping):
-                part = written.get(name, data[name])
+            if isinstance(written_value, Mapping):
+                written_part = written_value.get(name, plain_value[name])
             else:
-                part = getattr(written, field.attribute, data[name])
+                written_part = getattr(written_value, field.attribute, plain_value[name])
             try:
-                self._check_reads_back(field.shape, part, data[name], decoded[name])
+                self._check_reads_back(
+                    field.shape, written_part, plain_value[name], decoded_value[name]
+                )
             except InvalidPayload as error:
                 if not (
                     is_pydantic_model(shape.python)
-                    and self._pydantic_reads_field_back(shape, field, part, decoded)
+                    and self._pydantic_reads_field_back(shape, field, written_part, decoded_value)
                 ):
                     error.path.insert(0, name)
                     raise
 
     def _pydantic_reads_field_back(
-        self, model: TypeShape, field: ShapeField, part: Any, decoded: Any
+        self, model: TypeShape, field: ShapeField, written_part: Any, decoded_value: Any
     ) -> bool:
         """Return whether a Pydantic model's own validators can read back a field of the decoded value.
 
         This is asked for a field that its type annotation alone would reject or change.
         """
-        if getattr(self._reader.build(model, decoded), field.attribute) == part:
+        if getattr(self._reader.build(model, decoded_value), field.attribute) == written_part:
             return True
         try:
-            self._dry_run_builder.build(field.shape, decoded[field.name])
+            self._dry_run_builder.build(field.shape, decoded_value[field.name])
         except InvalidPayload:
             return True  # The value is in a format of the model's own, which it has just accepted.
         return False
 
 
-def _avro_ensures_round_trip(shape: TypeShape, seen: set[TypeShape]) -> bool:
+def _avro_ensures_round_trip(shape: TypeShape, seen_shapes: set[TypeShape]) -> bool:
     """Return whether Avro's own validation ensures that values of this Python type read back intact.
 
     If so, the values need no further check.
     """
-    if shape in seen:
+    if shape in seen_shapes:
         return True
-    seen.add(shape)
+    seen_shapes.add(shape)
     if shape.kind in ("scalar", "choice", "other"):
         return shape.kind == "scalar" and shape.python in _AVRO_TYPES
-    kinds = [each.kind for each in _non_null_branches(shape)] if shape.kind == "union" else []
+    kinds = [branch.kind for branch in _non_null_branches(shape)] if shape.kind == "union" else []
     if len(kinds) > 1 and set(kinds) != {"scalar"}:
         return False
-    parts = (*shape.children, *(each.shape for each in shape.fields))
-    return all(_avro_ensures_round_trip(each, seen) for each in parts)
+    nested_shapes = (*shape.children, *(field.shape for field in shape.fields))
+    return all(
+        _avro_ensures_round_trip(nested_shape, seen_shapes) for nested_shape in nested_shapes
+    )
 
 
-def _is_sure_to_read_back(shape: TypeShape, data: Any) -> bool:
+def _is_sure_to_read_back(shape: TypeShape, plain_value: Any) -> bool:
     """Return whether a value has exactly its annotated types, so that it is sure to read back intact."""
-    kind = type(data)
+    value_type = type(plain_value)
     if shape.kind == "scalar":
         # In UTC, a time in the first or the last year may be out of Python's range.
-        return kind is shape.python and (kind is not datetime or MINYEAR < data.year < MAXYEAR)
-    if shape.kind == "record" and kind is dict:
+        return value_type is shape.python and (
+            value_type is not datetime or MINYEAR < plain_value.year < MAXYEAR
+        )
+    if shape.kind == "record" and value_type is dict:
         return all(
-            each.name in data and _is_sure_to_read_back(each.shape, data[each.name])
-            for each in shape.fields
+            field.name in plain_value
+            and _is_sure_to_read_back(field.shape, plain_value[field.name])
+            for field in shape.fields
         )
     if shape.kind == "union":
         branches = _non_null_branches(shape)
-        return data is None or (len(branches) == 1 and _is_sure_to_read_back(branches[0], data))
-    if shape.kind == "list" and kind is list:
-        return all(_is_sure_to_read_back(shape.children[0], each) for each in data)
-    if shape.kind == "map" and kind is dict:
-        keys, item = shape.children
-        return all(
-            _is_sure_to_read_back(keys, key) and _is_sure_to_read_back(item, each)
-            for key, each in data.items()
+        return plain_value is None or (
+            len(branches) == 1 and _is_sure_to_read_back(branches[0], plain_value)
         )
-    return kind in _JSON_TYPES and data in map(to_plain_value, shape.choices)
+    if shape.kind == "list" and value_type is list:
+        return all(_is_sure_to_read_back(shape.children[0], element) for element in plain_value)
+    if shape.kind == "map" and value_type is dict:
+        key_shape, element_shape = shape.children
+        return all(
+            _is_sure_to_read_back(key_shape, key)
+            and _is_sure_to_read_back(element_shape, entry_value)
+            for key, entry_value in plain_value.items()
+        )
+    return value_type in _JSON_TYPES and plain_value in map(to_plain_value, shape.choices)
 
 
-def _is_tagged_union_value(data: Any, decoded: Any) -> bool:
+def _is_tagged_union_value(plain_value: Any, decoded_value: Any) -> bool:
     """Return whether the encoder treated a one-key dict as Avro's notation for a union's value.
 
     An example is {"string": "a"}, which decodes to "a".
     """
-    keys = decoded if isinstance(decoded, dict) else ()
-    return isinstance(data, dict) and len(data) == 1 and next(iter(data)) not in keys
+    decoded_keys = decoded_value if isinstance(decoded_value, dict) else ()
+    return (
+        isinstance(plain_value, dict)
+        and len(plain_value) == 1
+        and next(iter(plain_value)) not in decoded_keys
+    )
 
 
-def _pair_keys_with_originals(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
-    """Pair each key or index of the plain dict or list `data` with the application's original item.
+def _pair_keys_with_originals(written_value: Any, plain_value: Any) -> Iterator[tuple[Any, Any]]:
+    """Pair each key or index of the plain dict or list `plain_value` with the application's original item.
 
-    The originals come from `written`. If a Pydantic model has replaced the items, those of `data` are
+    The originals come from `written_value`. If a Pydantic model has replaced the items, those of `plain_value` are
     used instead.
     """
-    if isinstance(written, Mapping):
-        written = list(written.values())
-    elif isinstance(written, set | frozenset):
-        written = sorted(
-            written, key=lambda each: repr(to_plain_value(each))
+    if isinstance(written_value, Mapping):
+        written_value = list(written_value.values())
+    elif isinstance(written_value, set | frozenset):
+        written_value = sorted(
+            written_value, key=lambda element: repr(to_plain_value(element))
         )  # As `to_plain_value` sorts it.
-    steps = data if isinstance(data, dict) else range(len(data))
-    if not isinstance(written, list | tuple) or len(written) != len(data):
-        written = [data[step] for step in steps]
-    return zip(steps, written, strict=True)
+    steps = plain_value if isinstance(plain_value, dict) else range(len(plain_value))
+    if not isinstance(written_value, list | tuple) or len(written_value) != len(plain_value):
+        written_value = [plain_value[step] for step in steps]
+    return zip(steps, written_value, strict=True)
 
 
 def _non_null_branches(union: TypeShape) -> list[TypeShape]:
-    return [each for each in union.children if each.python is not NoneType]
+    return [branch for branch in union.children if branch.python is not NoneType]
 
 
 def _has_exact_type(shape: TypeShape, value: Any) -> bool:
     """Return whether a value and its items have exactly the types in `shape`, and not subclasses."""
     if shape.kind == "union":
-        return any(_has_exact_type(each, value) for each in shape.children)
+        return any(_has_exact_type(branch, value) for branch in shape.children)
     if shape.kind == "choice" and not isinstance(shape.python, type):
-        return any(type(each) is type(value) and each == value for each in shape.choices)
+        return any(type(choice) is type(value) and choice == value for choice in shape.choices)
     if type(value) is not shape.python:
         return shape.kind == "other"
-    items = value.values() if shape.kind == "map" else value if shape.kind == "list" else ()
-    return all(_has_exact_type(shape.children[-1], each) for each in items)
+    elements = value.values() if shape.kind == "map" else value if shape.kind == "list" else ()
+    return all(_has_exact_type(shape.children[-1], element) for element in elements)
 
 
 def _is_instance(shape: TypeShape, value: Any) -> bool:
@@ -265,7 +294,7 @@ def _is_instance(shape: TypeShape, value: Any) -> bool:
     return shape.kind in ("list", "record") and isinstance(value, shape.python)
 
 
-def _wrong_type_error(value: Any, read_as: str, own: str, advice: str) -> InvalidPayload:
+def _wrong_type_error(value: Any, read_as: str, written_as: str, advice: str) -> InvalidPayload:
     return InvalidPayload(
-        f"is {short_repr(value)}, which would be read as {read_as} and not as {own}. {advice}"
+        f"is {short_repr(value)}, which would be read as {read_as} and not as {written_as}. {advice}"
     )

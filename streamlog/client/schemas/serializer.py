@@ -130,11 +130,13 @@ async def make_serializer(
         raise TypeError(f"register is {register!r:.100}; give True or False")
     if schema is not None and version is not None:
         raise ValueError("schema and version exclude each other; a version already has a schema")
-    found: SubjectVersion | RegisteredSchema | None = None
+    subject_version: SubjectVersion | RegisteredSchema | None = None
     shape = None
     if schema is None:
-        found = await admin.get_subject_version(subject, "latest" if version is None else version)
-        definition = found.schema
+        subject_version = await admin.get_subject_version(
+            subject, "latest" if version is None else version
+        )
+        definition = subject_version.schema
     elif isinstance(schema, SchemaDefinition):
         definition = schema
     elif is_protobuf_class(schema):
@@ -143,25 +145,31 @@ async def make_serializer(
         message = message or schema.DESCRIPTOR.full_name
     else:
         check_class("schema", schema, "a class, or a SchemaDefinition with the text of a schema")
-        kind = (schema_type or "AVRO").upper()
-        if kind not in ("AVRO", "JSON"):
+        derived_schema_type = (schema_type or "AVRO").upper()
+        if derived_schema_type not in ("AVRO", "JSON"):
             raise ValueError(
                 f"schema_type is {schema_type!r}; a schema is derived as 'AVRO' or 'JSON'. For"
                 " Protobuf, give a generated class or a SchemaDefinition"
             )
-        definition = SchemaDefinition(derive_schema(schema, kind), kind)
+        definition = SchemaDefinition(
+            derive_schema(schema, derived_schema_type), derived_schema_type
+        )
         shape = shape_of(schema)
     _check_schema_type(schema_type, definition.schema_type)
-    parsed = await SchemaCache(admin).parse_definition(definition)
+    parsed_schema = await SchemaCache(admin).parse_definition(definition)
     if message is not None:
-        _check_message_name(parsed, message)
-    found = found or await _register_or_find_schema(admin, subject, definition, register)
-    return SchemaSerializer(found, parsed, message, shape)
+        _check_message_name(parsed_schema, message)
+    subject_version = subject_version or await _register_or_find_schema(
+        admin, subject, definition, register
+    )
+    return SchemaSerializer(subject_version, parsed_schema, message, shape)
 
 
-def _check_schema_type(requested: str | None, actual: str) -> None:
-    if requested is not None and requested.upper() != actual.upper():
-        raise ValueError(f"schema_type is {requested!r}, but the schema has the type {actual}")
+def _check_schema_type(requested_type: str | None, actual_type: str) -> None:
+    if requested_type is not None and requested_type.upper() != actual_type.upper():
+        raise ValueError(
+            f"schema_type is {requested_type!r}, but the schema has the type {actual_type}"
+        )
 
 
 def _check_message_name(schema: Schema, message: str) -> None:
@@ -186,7 +194,7 @@ async def _register_or_find_schema(
 
 
 async def _proto_file_definition(
-    file: Any, admin: SchemaRegistryMethods, register: bool, versions: dict[str, int]
+    file: Any, admin: SchemaRegistryMethods, register: bool, versions_by_path: dict[str, int]
 ) -> SchemaDefinition:
     """Build the schema definition of a .proto file, registering or looking up its imports.
 
@@ -195,14 +203,16 @@ async def _proto_file_definition(
     from streamlog.schemas.protobuf.imports import CONFLUENT_FILES, google_file
 
     references = []
-    for imported in file.dependencies:
-        path = imported.name
+    for imported_file in file.dependencies:
+        path = imported_file.name
         if path not in CONFLUENT_FILES and google_file(path) is None:
-            if path not in versions:
-                definition = await _proto_file_definition(imported, admin, register, versions)
-                versions[path] = (
+            if path not in versions_by_path:
+                definition = await _proto_file_definition(
+                    imported_file, admin, register, versions_by_path
+                )
+                versions_by_path[path] = (
                     await _register_or_find_schema(admin, path, definition, register)
                 ).version
-            references.append(SchemaReference(path, path, versions[path]))
+            references.append(SchemaReference(path, path, versions_by_path[path]))
     text = base64.b64encode(file.serialized_pb).decode()
     return SchemaDefinition(text, "PROTOBUF", tuple(references))

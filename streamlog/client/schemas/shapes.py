@@ -52,7 +52,7 @@ class TypeShape:
     @property
     def name(self) -> str:
         """The type's name for messages, such as `list[int]`."""
-        names = [each.name for each in self.children]
+        names = [child.name for child in self.children]
         if self.kind == "union":
             return " | ".join(names)
         return f"{self.python.__name__}[{', '.join(names)}]" if names else self.python.__name__
@@ -60,7 +60,7 @@ class TypeShape:
     @property
     def is_optional(self) -> bool:
         """Whether the type is a union that includes None."""
-        return self.kind == "union" and any(each.python is NoneType for each in self.children)
+        return self.kind == "union" and any(child.python is NoneType for child in self.children)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,17 +102,17 @@ def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
     arguments = get_args(annotation)
     if origin is Annotated:
         return _build_shape(arguments[0], records)
-    if aliased := getattr(annotation, "__supertype__", getattr(annotation, "__value__", None)):
+    if aliased_type := getattr(annotation, "__supertype__", getattr(annotation, "__value__", None)):
         # A `type` statement may refer to itself, which only the shape of a class can express.
         if annotation in records:
             return TypeShape("other", annotation)
         records[annotation] = TypeShape("other", annotation)
-        shape = _build_shape(aliased, records)
+        shape = _build_shape(aliased_type, records)
         del records[annotation]
         return shape
     if origin in (Union, UnionType):
         return TypeShape(
-            "union", annotation, tuple(_build_shape(each, records) for each in arguments)
+            "union", annotation, tuple(_build_shape(argument, records) for argument in arguments)
         )
     if origin is Literal:
         return TypeShape("choice", annotation, choices=arguments)
@@ -130,7 +130,9 @@ def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
         )
     if origin in (dict, abc.Mapping):
         return TypeShape(
-            "map", dict, tuple(_build_shape(each, records) for each in arguments or (str, Any))
+            "map",
+            dict,
+            tuple(_build_shape(argument, records) for argument in arguments or (str, Any)),
         )
     if issubclass(origin, Enum):
         return TypeShape("choice", origin, choices=tuple(origin))
@@ -151,57 +153,65 @@ def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
     return records[origin]
 
 
-def _dataclass_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
+def _dataclass_fields(record_class: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
     # An annotation may name a class that is not in the module: an enclosing or a nested one.
-    classes = [each for each in (*records, *vars(kind).values()) if isinstance(each, type)]
-    hints = get_type_hints(kind, localns={each.__name__: each for each in classes})
-    infos = getattr(kind, "__pydantic_fields__", {})
-    config = getattr(kind, "__pydantic_config__", {})
+    classes = [
+        candidate
+        for candidate in (*records, *vars(record_class).values())
+        if isinstance(candidate, type)
+    ]
+    hints = get_type_hints(
+        record_class, localns={known_class.__name__: known_class for known_class in classes}
+    )
+    field_infos = getattr(record_class, "__pydantic_fields__", {})
+    config = getattr(record_class, "__pydantic_config__", {})
     return [
         ShapeField(
-            each.name,
-            _constructor_input_path(each.name, infos.get(each.name), config),
-            each.name,
-            _build_shape(hints[each.name], records),
-            _constant_default(each.default, each.default_factory),
-            each.init and each.default is MISSING and each.default_factory is MISSING,
-            each.init,
+            field.name,
+            _constructor_input_path(field.name, field_infos.get(field.name), config),
+            field.name,
+            _build_shape(hints[field.name], records),
+            _constant_default(field.default, field.default_factory),
+            field.init and field.default is MISSING and field.default_factory is MISSING,
+            field.init,
         )
-        for each in dataclasses.fields(kind)
+        for field in dataclasses.fields(record_class)
     ]
 
 
-def _pydantic_model_fields(kind: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
-    kind.model_rebuild()  # This resolves references to classes that were defined later.
+def _pydantic_model_fields(record_class: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
+    record_class.model_rebuild()  # This resolves references to classes that were defined later.
     return [
         ShapeField(
-            each.serialization_alias or name,
-            _constructor_input_path(name, each, kind.model_config),
+            field_info.serialization_alias or name,
+            _constructor_input_path(name, field_info, record_class.model_config),
             name,
-            _build_shape(each.annotation, records),
+            _build_shape(field_info.annotation, records),
             _constant_default(
-                MISSING if each.is_required() or each.default_factory else each.default,
-                each.default_factory,
+                MISSING
+                if field_info.is_required() or field_info.default_factory
+                else field_info.default,
+                field_info.default_factory,
             ),
-            each.is_required(),
+            field_info.is_required(),
         )
-        for name, each in kind.model_fields.items()
-        if not each.exclude
+        for name, field_info in record_class.model_fields.items()
+        if not field_info.exclude
     ]
 
 
 def _constructor_input_path(
-    name: str, info: Any, config: abc.Mapping[str, Any]
+    name: str, field_info: Any, config: abc.Mapping[str, Any]
 ) -> tuple[str | int, ...]:
     """Return the keys under which a class expects a field in its input: its name, or a Pydantic alias.
 
-    `info` is Pydantic's description of the field. Of several aliases, the first is used.
+    `field_info` is Pydantic's description of the field. Of several aliases, the first is used.
     """
-    alias = getattr(info, "validation_alias", None)
+    alias = getattr(field_info, "validation_alias", None)
     if alias is None or not config.get("validate_by_alias", True):
         return (name,)
-    first = getattr(alias, "choices", [alias])[0]
-    return tuple(getattr(first, "path", [first]))
+    first_alias = getattr(alias, "choices", [alias])[0]
+    return tuple(getattr(first_alias, "path", [first_alias]))
 
 
 def _must_validate_by_name(record: TypeShape) -> bool:
@@ -209,10 +219,10 @@ def _must_validate_by_name(record: TypeShape) -> bool:
 
     Return False before Pydantic 2.11, which added that option.
     """
-    pairs = permutations((each.argument_path for each in record.fields), 2)
+    path_pairs = permutations((field.argument_path for field in record.fields), 2)
     return (
         is_pydantic_model(record.python)
-        and any(one == other[: len(one)] for one, other in pairs)
+        and any(path == other_path[: len(path)] for path, other_path in path_pairs)
         and "by_name" in signature(record.python.model_validate).parameters
     )
 

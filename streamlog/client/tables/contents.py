@@ -81,32 +81,36 @@ class TableContents:
             if key is ABSENT:
                 self._count_ignored_record(record)
                 continue
-            old = entries.get(key) or tombstones.get(key)
+            old_entry = entries.get(key) or tombstones.get(key)
             if (
-                old is not None
-                and old.partition != partition
-                and (old.timestamp_ms, old.partition) > (timestamp_ms, partition)
+                old_entry is not None
+                and old_entry.partition != partition
+                and (old_entry.timestamp_ms, old_entry.partition) > (timestamp_ms, partition)
             ):
                 continue  # Offsets cannot order the records of two partitions.
             is_kept = stored_value is not None or partitions > 1
-            size = (
+            entry_bytes = (
                 ENTRY_OVERHEAD_BYTES + len(stored_key) + len(stored_value or b"") if is_kept else 0
             )
-            size_bytes = self.size_bytes + size - (0 if old is None else old.size_bytes)
+            size_bytes = (
+                self.size_bytes + entry_bytes - (0 if old_entry is None else old_entry.size_bytes)
+            )
             if size_bytes > self._max_bytes:
                 raise self._table_full_error(record.topic)
             self.size_bytes = size_bytes
             value = ABSENT if stored_value is None else self._deserialize_value(record)
-            new = TableEntry(value, partition, offset, timestamp_ms, size, self.generation)
+            new_entry = TableEntry(
+                value, partition, offset, timestamp_ms, entry_bytes, self.generation
+            )
             if value is not ABSENT:
-                entries[key] = new
+                entries[key] = new_entry
                 tombstones.pop(key, None)
             else:
                 entries.pop(key, None)
                 if is_kept:
-                    tombstones[key] = new
+                    tombstones[key] = new_entry
             if is_watched:
-                self._notify_watches(key, ABSENT if old is None else old.value, value)
+                self._notify_watches(key, ABSENT if old_entry is None else old_entry.value, value)
 
     def mark_still_stored(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
         """Mark the entries that came from these records as still present in the topic.
@@ -121,17 +125,17 @@ class TableContents:
 
     async def remove(self, is_gone: Callable[[TableEntry], bool]) -> int:
         """Delete the entries for which `is_gone` is true, notify the watches, and return the count."""
-        removed = 0
-        for number, key in enumerate(list(self.entries), start=1):
+        removed_count = 0
+        for visited_count, key in enumerate(list(self.entries), start=1):
             entry = self.entries.get(key)
             if entry is not None and is_gone(entry):
                 del self.entries[key]
                 self.size_bytes -= entry.size_bytes
                 self._notify_watches(key, entry.value, ABSENT)
-                removed += 1
-            if number % ENTRIES_PER_YIELD == 0:
+                removed_count += 1
+            if visited_count % ENTRIES_PER_YIELD == 0:
                 await asyncio.sleep(0)
-        return removed
+        return removed_count
 
     def forget_tombstones(self, ends: dict[int, int]) -> None:
         """Forget the remembered deletions of keys that lie below these end offsets.
@@ -139,13 +143,13 @@ class TableContents:
         Call this once every partition has been read to its end, so no older record of those keys can
         arrive.
         """
-        kept = {}
+        kept_tombstones = {}
         for key, entry in self._tombstones.items():
             if entry.offset < ends.get(entry.partition, 0):
                 self.size_bytes -= entry.size_bytes
             else:
-                kept[key] = entry
-        self._tombstones = kept
+                kept_tombstones[key] = entry
+        self._tombstones = kept_tombstones
 
     # Watches.
 
@@ -161,8 +165,8 @@ class TableContents:
 
     def _notify_watches(self, key: Any, previous: Any, value: Any) -> None:
         if previous is not ABSENT or value is not ABSENT:
-            for watched in (key, EVERY_KEY):
-                for watch in self._watches.get(watched, ()):
+            for watched_key in (key, EVERY_KEY):
+                for watch in self._watches.get(watched_key, ()):
                     watch._add_change(key, previous, value)  # noqa: SLF001 - as above
 
     # Deserializing.
@@ -212,10 +216,14 @@ class TableContents:
     def _count_ignored_record(self, record: ConsumerRecord) -> None:
         self.ignored_records += 1
         if self.ignored_records == 1:
-            refused = f"the key_deserializer refused its key ({self._first_key_error})"
-            why = "it has no key" if record.key is None else refused
-            place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
-            LOG.warning("table_record_ignored", extra={**place, "why": why})
+            key_problem = f"the key_deserializer refused its key ({self._first_key_error})"
+            reason = "it has no key" if record.key is None else key_problem
+            log_fields = {
+                "topic": record.topic,
+                "partition": record.partition,
+                "offset": record.offset,
+            }
+            LOG.warning("table_record_ignored", extra={**log_fields, "why": reason})
 
     def _table_full_error(self, topic: str) -> TableFull:
         return TableFull(

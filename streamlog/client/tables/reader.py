@@ -209,22 +209,27 @@ class TopicReader(Consumer):
     async def _fetch_bounds(self) -> TableTopicBounds:
         asked_ms = self.now_ms()
         read_up_to = dict(self._next_offsets)
-        count = max(await self._check_topic(), len(read_up_to))
-        pairs = [TopicPartition(self._topic, number) for number in range(count)]
-        starts = {at.partition: n for at, n in (await self.beginning_offsets(pairs)).items()}
-        ids = await self._metadata.partition_ids(pairs)
-        latest = await self._offset_lookup.list_offsets(list(ids.values()), "latest")
-        ends = {each.partition: each.offset for each in latest}
-        erasures = {each.partition: each.finished_erasure for each in latest}
+        partition_count = max(await self._check_topic(), len(read_up_to))
+        partitions = [
+            TopicPartition(self._topic, partition) for partition in range(partition_count)
+        ]
+        starts = {
+            topic_partition.partition: offset
+            for topic_partition, offset in (await self.beginning_offsets(partitions)).items()
+        }
+        ids = await self._metadata.partition_ids(partitions)
+        latest_answers = await self._offset_lookup.list_offsets(list(ids.values()), "latest")
+        ends = {answer.partition: answer.offset for answer in latest_answers}
+        erasures = {answer.partition: answer.finished_erasure for answer in latest_answers}
         if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:
             raise self._topic_deleted_error()
-        for number, offset in read_up_to.items():
-            if offset > ends[number]:
-                raise self._records_lost_error(number, offset, ends[number])
-        if count > len(read_up_to):
+        for partition, offset in read_up_to.items():
+            if offset > ends[partition]:
+                raise self._records_lost_error(partition, offset, ends[partition])
+        if partition_count > len(read_up_to):
             self._next_offsets = starts | self._next_offsets
             self.erasures = erasures | self.erasures
-            self.assign(pairs, start="earliest")
+            self.assign(partitions, start="earliest")
         self._fetcher.wake()
         return TableTopicBounds(asked_ms, starts, ends, erasures)
 

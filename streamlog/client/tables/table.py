@@ -374,9 +374,9 @@ class Table(Mapping[Any, Any]):
         """Add the table's topic to the message of a ConnectionLost, which names only a node's address."""
         if not isinstance(error, ConnectionLost):
             return error
-        what = "catch up" if self._last_successful_catch_up else "be loaded"
+        failed_action = "catch up" if self._last_successful_catch_up else "be loaded"
         return type(error)(
-            f"the table of topic {self._topic} cannot {what}, because the cluster is not available:"
+            f"the table of topic {self._topic} cannot {failed_action}, because the cluster is not available:"
             f" {message_without_grpc_prefix(error)}",
             reason=error.reason,
             code=error.code,
@@ -393,32 +393,44 @@ class Table(Mapping[Any, Any]):
         reader = self._reader
         contents = self._contents
         bounds = await self._read_to_end_without_gaps()
-        gaps = reader.gap_count
-        erasures = {n: at for n, at in bounds.erasures.items() if at > reader.erasures[n]}
+        gap_count = reader.gap_count
+        erasures = {
+            partition: erasure_number
+            for partition, erasure_number in bounds.erasures.items()
+            if erasure_number > reader.erasures[partition]
+        }
         while erasures or (
-            gaps > self._harmless_offset_gap_count
+            gap_count > self._harmless_offset_gap_count
             and reader.now_ms() - since_ms >= self._safe_tombstone_retention_ms()
         ):
             since_ms = bounds.lookup_started_ms
-            earlier_gaps = gaps
+            earlier_gap_count = gap_count
             await self._rescan_and_mark_entries()
             # A record may also be missing because a newer one, still unread, has replaced it.
             bounds = await self._read_to_end_without_gaps()
-            gaps = reader.gap_count
-            removed = await contents.remove(lambda entry: entry.generation < contents.generation)
+            gap_count = reader.gap_count
+            removed_count = await contents.remove(
+                lambda entry: entry.generation < contents.generation
+            )
             # A new leader may still have the erased records. A later check then rebuilds again.
-            reader.erasures |= {n: at for n, at in erasures.items() if at <= bounds.erasures[n]}
-            self._harmless_offset_gap_count = earlier_gaps
+            reader.erasures |= {
+                partition: erasure_number
+                for partition, erasure_number in erasures.items()
+                if erasure_number <= bounds.erasures[partition]
+            }
+            self._harmless_offset_gap_count = earlier_gap_count
             erasures = {}
-            LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed})
+            LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed_count})
         if not self._last_successful_catch_up:
             contents.check_key_deserializer(self._topic)
         starts = bounds.starts
-        if any(start > self._start_offsets.get(number, 0) for number, start in starts.items()):
+        if any(
+            start > self._start_offsets.get(partition, 0) for partition, start in starts.items()
+        ):
             await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))
         contents.forget_tombstones(bounds.ends)
         self._caught_up_at_ms = bounds.lookup_started_ms
-        self._harmless_offset_gap_count = gaps
+        self._harmless_offset_gap_count = gap_count
         self._start_offsets = starts
         self._tombstone_retention_ms = reader.tombstone_retention_ms
 

@@ -211,7 +211,7 @@ class Pipeline:
         """
         while not self._stopping.is_set():
             try:
-                arrived = await consumer.getmany(
+                records_by_partition = await consumer.getmany(
                     max_records=self._next_batch_size, timeout_ms=POLL_MS
                 )
             except RecordUndecodable as error:
@@ -219,30 +219,34 @@ class Pipeline:
                 raise
             except ClientError as error:
                 return _raise_unless_transient(error)
-            if not arrived:
+            if not records_by_partition:
                 continue
             # The function runs before the transaction begins, so that it holds no reader up.
-            records = [each for part in arrived.values() for each in part]
+            records = [
+                record
+                for partition_records in records_by_partition.values()
+                for record in partition_records
+            ]
             results = self._new_results_for(records)
             began_ms = self._clock.monotonic_ms()
             failure = await transform(results)
             self._adjust_batch_size(len(records), self._clock.monotonic_ms() - began_ms)
-            passing = None
+            transient_error = None
             try:
                 await self._commit(consumer, producer, results, range(results.finished_input_count))
             except ClientError as error:
-                passing = _raise_unless_transient(error)
+                transient_error = _raise_unless_transient(error)
             if failure is not None:
                 if isinstance(failure, StopIteration):  # A coroutine cannot raise that.
                     cause = failure
                     failure = RuntimeError("the function raised StopIteration")
                     failure.__cause__ = cause
                 self._add_failed_record_notes(
-                    failure, records[results.finished_input_count], may_skip=passing is None
+                    failure, records[results.finished_input_count], may_skip=transient_error is None
                 )
                 raise failure
-            if passing is not None:
-                return passing
+            if transient_error is not None:
+                return transient_error
             self._backoff.reset()
         return None
 
@@ -253,28 +257,33 @@ class Pipeline:
         return TracedResults(*parts, self._tracing, self._group, self._target)
 
     async def _commit(
-        self, consumer: Consumer, producer: Producer, results: PipelineResults, part: range
+        self, consumer: Consumer, producer: Producer, results: PipelineResults, input_indexes: range
     ) -> None:
-        """Commit some input records' outputs and offsets in a transaction. `part` has their indexes.
+        """Commit some input records' outputs and offsets in a transaction. `input_indexes` has their indexes.
 
         If an output is refused as invalid, commit the inputs before the one that produced it, and raise.
         """
-        if not part:
+        if not input_indexes:
             return
         try:
-            async with producer.transaction() as tx:
-                await tx.send_many(self._target, results.outputs(part))
-                await tx.commit_offsets(consumer, results.offsets(part))
+            async with producer.transaction() as transaction:
+                await transaction.send_many(self._target, results.outputs(input_indexes))
+                await transaction.commit_offsets(consumer, results.offsets(input_indexes))
         except (TransactionAborted, TypeError, ValueError) as error:
             if isinstance(error, ClientError) and error.reason not in _BAD_RECORD_REASONS:
                 raise
-            if len(part) == 1:
-                self._add_failed_record_notes(error, results.inputs[part.start], may_skip=True)
+            if len(input_indexes) == 1:
+                self._add_failed_record_notes(
+                    error, results.inputs[input_indexes.start], may_skip=True
+                )
                 raise
         else:
             return
         # A node refuses a whole batch, so halving is the way to find the input that is to blame.
-        for half in (part[: len(part) // 2], part[len(part) // 2 :]):
+        for half in (
+            input_indexes[: len(input_indexes) // 2],
+            input_indexes[len(input_indexes) // 2 :],
+        ):
             await self._commit(consumer, producer, results, half)
 
     def _add_failed_record_notes(
@@ -295,14 +304,16 @@ class Pipeline:
         else:
             error.add_note("Some records before it may not be committed, so do not skip it yet.")
 
-    def _adjust_batch_size(self, count: int, took_ms: float) -> None:
+    def _adjust_batch_size(self, record_count: int, took_ms: float) -> None:
         """Size the next batch so that the function takes about `BATCH_TARGET_MS` to process it.
 
-        The last batch had `count` records, and took `took_ms`.
+        The last batch had `record_count` records, and took `took_ms`.
         """
-        most = min(self._max_records, max(self._next_batch_size, BATCH_GROWTH_MAX * count))
+        batch_size_max = min(
+            self._max_records, max(self._next_batch_size, BATCH_GROWTH_MAX * record_count)
+        )
         self._next_batch_size = max(
-            1, min(most, int(count * BATCH_TARGET_MS / max(took_ms, 0.001)))
+            1, min(batch_size_max, int(record_count * BATCH_TARGET_MS / max(took_ms, 0.001)))
         )
 
     async def _apply_function(self, results: PipelineResults) -> Exception | None:
@@ -347,9 +358,13 @@ def _raise_unless_transient(error: ClientError) -> ClientError:
     raise error
 
 
-def _merge_options(name: str, options: Mapping[str, Any] | None, **own: object) -> dict[str, Any]:
+def _merge_options(
+    name: str, options: Mapping[str, Any] | None, **pipeline_options: object
+) -> dict[str, Any]:
     if options is not None and not isinstance(options, Mapping):
         raise TypeError(f"{name} is {options!r}; give a dict of keyword arguments")
-    if taken := sorted(own.keys() & (options or {}).keys()):
-        raise ValueError(f"{name} has {', '.join(taken)}, which the pipeline sets itself")
-    return {**(options or {}), **own}
+    if conflicting_names := sorted(pipeline_options.keys() & (options or {}).keys()):
+        raise ValueError(
+            f"{name} has {', '.join(conflicting_names)}, which the pipeline sets itself"
+        )
+    return {**(options or {}), **pipeline_options}

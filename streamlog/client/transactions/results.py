@@ -72,8 +72,8 @@ class PipelineResults:
         if timestamp_ms is None and headers is None:
             self._outputs.append((key, value))
         else:
-            copied = None if headers is None else copied_headers(headers)
-            self._outputs.append((key, value, timestamp_ms, copied))
+            headers_copy = None if headers is None else copied_headers(headers)
+            self._outputs.append((key, value, timestamp_ms, headers_copy))
 
     def outputs(self, part: range) -> list[Sendable]:
         """Return the output records of the inputs whose indexes are in `part`."""
@@ -90,7 +90,7 @@ class PipelineResults:
         if part.stop == len(self.inputs):
             return None
         inputs = self.inputs[part.start : part.stop]
-        return {(each.topic, each.partition): each.offset + 1 for each in inputs}
+        return {(record.topic, record.partition): record.offset + 1 for record in inputs}
 
 
 class TracedResults(PipelineResults):

@@ -235,27 +235,30 @@ class TransactionalIdSession:
         finally:
             self._coordinator_calls_done.set()
 
-    async def _commit(self, ending: TransactionEndState) -> None:
-        """Ask the coordinator to commit the transaction, and record the outcome in `ending`.
+    async def _commit(self, end_state: TransactionEndState) -> None:
+        """Ask the coordinator to commit the transaction, and record the outcome in `end_state`.
 
         After a refusal, the caller must still call `_abort` before the next transaction can begin.
         """
 
         def note(error: ClientError) -> None:
-            ending.may_have_committed = ending.may_have_committed or error.indefinite
+            end_state.may_have_committed = end_state.may_have_committed or error.indefinite
 
         try:
             await self._call_end_transaction(commit=True, on_failure=note)
         except ClientError as error:
-            ending.error = error
-            if error.reason == Reason.TRANSACTION_TIMED_OUT.name or not ending.may_have_committed:
-                ending.outcome = "aborted"
+            end_state.error = error
+            if (
+                error.reason == Reason.TRANSACTION_TIMED_OUT.name
+                or not end_state.may_have_committed
+            ):
+                end_state.outcome = "aborted"
                 if error.retriable:
                     raise  # The abort would only wait for the same coordinator again.
             elif error.reason not in _FINAL_REASONS:
                 raise
         else:
-            ending.outcome = "committed"
+            end_state.outcome = "committed"
 
     async def _abort(self) -> None:
         await self._discard_record_producer()  # Its records must not get into the next transaction.

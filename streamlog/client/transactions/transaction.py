@@ -170,30 +170,30 @@ class Transaction:
     def _not_committed_error(self) -> ClientError:
         """Build the error to raise for a transaction that was aborted, or whose outcome is unknown."""
         name = self._session.name
-        fatal = self._session.fatal_error
-        cause = self._failure or self._end_state.error or fatal
-        known = cause if isinstance(cause, ClientError) else None
+        fatal_error = self._session.fatal_error
+        cause = self._failure or self._end_state.error or fatal_error
+        client_error = cause if isinstance(cause, ClientError) else None
         error: ClientError
         if self.outcome == "unknown":
             error = TransactionOutcomeUnknown(
                 f"the transaction of {name!r} may or may not be committed ({cause}); call its"
                 " resolve() before you repeat the work",
-                reason=known.reason if known else "",
-                code=known.code if known else ABORTED,
+                reason=client_error.reason if client_error else "",
+                code=client_error.code if client_error else ABORTED,
                 indefinite=True,
             )
-        elif isinstance(fatal, ProducerFenced):
-            error = copy_error(fatal)
+        elif isinstance(fatal_error, ProducerFenced):
+            error = copy_error(fatal_error)
         else:
-            why = known.message if known else repr(cause)
-            if known is None or known.reason != Reason.TRANSACTION_TIMED_OUT.name:
-                why = f"the transaction of {name!r} was aborted, and nothing of it counts: {why}"
+            error_message = client_error.message if client_error else repr(cause)
+            if client_error is None or client_error.reason != Reason.TRANSACTION_TIMED_OUT.name:
+                error_message = f"the transaction of {name!r} was aborted, and nothing of it counts: {error_message}"
             error = TransactionAborted(
-                why,
-                reason=known.reason if known else "",
+                error_message,
+                reason=client_error.reason if client_error else "",
                 code=ABORTED,
-                retriable=known is not None
-                and (known.retriable or known.reason in _TRANSIENT_REASONS),
+                retriable=client_error is not None
+                and (client_error.retriable or client_error.reason in _TRANSIENT_REASONS),
             )
         error.__cause__ = cause
         return error
@@ -317,8 +317,8 @@ class Transaction:
                 raise TypeError(f"consumer is {consumer!r}; give a streamlog.client.Consumer")
             session = self._session
             epoch = self._session.epoch
-            staging = await consumer._offsets_for_transaction(offsets)  # noqa: SLF001
-            for request in staging.requests:
+            transaction_offsets = await consumer._offsets_for_transaction(offsets)  # noqa: SLF001
+            for request in transaction_offsets.requests:
                 if self.outcome != "open":
                     raise WrongUse("the transaction was aborted during commit_offsets")
                 session.note_write(self._end_state)
@@ -328,7 +328,7 @@ class Transaction:
                 await session.group_coordinator_router.call(
                     request.group, request, StageOffsetsResponse
                 )
-            self._staged_offsets.append(staging)
+            self._staged_offsets.append(transaction_offsets)
 
     async def resolve(self) -> bool:
         """Ask the coordinator for an outcome that is still unknown.

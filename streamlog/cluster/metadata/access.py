@@ -63,28 +63,28 @@ def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[
     The response lists the added and removed entries. Even a request that changes nothing produces a
     record. Otherwise a late retry of that request could undo a change that was made in between.
     """
-    for what, needed in required_access_features(command.put):
-        if state.cluster_version < needed:
+    for feature_name, required_version in required_access_features(command.put):
+        if state.cluster_version < required_version:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                version_needed_message(what, needed, state.cluster_version),
+                version_needed_message(feature_name, required_version, state.cluster_version),
             )
     if was_request_executed(state, command.request_id):
         return CommandDecision((), AccessChanged(command.put, command.remove))
     if command.only_first and state.decoy_key:
         return CommandDecision((), AccessChanged())
-    before = state.access
+    old_entries = state.access
     if command.merge_credentials:
         command = replace(
-            command, put=tuple(_merge_credentials(before, each) for each in command.put)
+            command, put=tuple(_merge_credentials(old_entries, entry) for entry in command.put)
         )
-    after = _put_entries(_remove_entries(before, command.remove), command)
-    _check_entry_limit(before, after)
+    new_entries = _put_entries(_remove_entries(old_entries, command.remove), command)
+    _check_entry_limit(old_entries, new_entries)
     if command.caller:
-        _check_caller_not_locked_out(after, command)
+        _check_caller_not_locked_out(new_entries, command)
     change = AccessChanged(
-        _entries_missing_from(before, after),
-        tuple(map(without_secrets, _entries_missing_from(after, before))),
+        _entries_missing_from(old_entries, new_entries),
+        tuple(map(without_secrets, _entries_missing_from(new_entries, old_entries))),
     )
     decoy_key = b"" if state.decoy_key else command.decoy_key
     record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
@@ -94,9 +94,11 @@ def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[
 def required_access_features(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
     """Yield (feature name, minimum cluster version) for the features that these access entries use."""
     yield "users and ACLs", VERSION_WITH_ACLS
-    used = {entry.resource_type for entry in entries if isinstance(entry, Acl)}
+    used_resource_types = {entry.resource_type for entry in entries if isinstance(entry, Acl)}
     yield from (
-        (what, needed) for each, what, needed in _VERSION_GATED_RESOURCE_TYPES if each in used
+        (feature_name, required_version)
+        for resource_type, feature_name, required_version in _VERSION_GATED_RESOURCE_TYPES
+        if resource_type in used_resource_types
     )
     if any(isinstance(entry, ApiKey) and entry.shared_access for entry in entries):
         yield "API keys with shared access", VERSION_WITH_SHARED_ACCESS
@@ -118,74 +120,88 @@ def _merge_credentials(entries: Mapping[str, AccessEntry], entry: AccessEntry) -
     """
     if not isinstance(entry, User):
         return entry
-    before = entries.get(entry.key)
-    kept = {each.mechanism: each for each in before.credentials} if isinstance(before, User) else {}
-    for each in entry.credentials:
-        if each.iterations:
-            kept[each.mechanism] = each
-        elif kept.pop(each.mechanism, None) is None:
-            what = f"{each.mechanism} credential of {entry}"[:SHOWN_CHARACTERS_MAX]
-            raise StreamlogError(Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {what}")
-    return User(entry.name, tuple(kept.values()))
+    stored_entry = entries.get(entry.key)
+    credentials_by_mechanism = (
+        {credential.mechanism: credential for credential in stored_entry.credentials}
+        if isinstance(stored_entry, User)
+        else {}
+    )
+    for credential in entry.credentials:
+        if credential.iterations:
+            credentials_by_mechanism[credential.mechanism] = credential
+        elif credentials_by_mechanism.pop(credential.mechanism, None) is None:
+            credential_description = f"{credential.mechanism} credential of {entry}"[
+                :SHOWN_CHARACTERS_MAX
+            ]
+            raise StreamlogError(
+                Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {credential_description}"
+            )
+    return User(entry.name, tuple(credentials_by_mechanism.values()))
 
 
 def _entries_missing_from(
-    others: Mapping[str, AccessEntry], entries: Mapping[str, AccessEntry]
+    other_entries: Mapping[str, AccessEntry], entries: Mapping[str, AccessEntry]
 ) -> tuple[AccessEntry, ...]:
-    """Return the `entries` that `others` lacks or has with another value, sorted by key."""
-    keys = (key for key, entry in entries.items() if others.get(key) is not entry)
-    return tuple(entries[key] for key in sorted(keys) if others.get(key) != entries[key])
+    """Return the `entries` that `other_entries` lacks or has with another value, sorted by key."""
+    keys = (key for key, entry in entries.items() if other_entries.get(key) is not entry)
+    return tuple(entries[key] for key in sorted(keys) if other_entries.get(key) != entries[key])
 
 
 def _remove_entries(
-    entries: Mapping[str, AccessEntry], removed: tuple[AccessEntry, ...]
+    entries: Mapping[str, AccessEntry], removed_entries: tuple[AccessEntry, ...]
 ) -> dict[str, AccessEntry]:
-    """Return the entries without `removed`, and without any entry that refers to a removed user."""
-    left = dict(entries)
-    for entry in removed:
+    """Return the entries without `removed_entries`, and without any entry that refers to a removed user."""
+    remaining_entries = dict(entries)
+    for entry in removed_entries:
         _check_entry_exists(entries, entry)
-        left.pop(entry.key, None)
-    if users := {entry.name for entry in removed if isinstance(entry, User)}:
-        return {key: entry for key, entry in left.items() if _user_of(entry) not in users}
-    return left
+        remaining_entries.pop(entry.key, None)
+    if removed_users := {entry.name for entry in removed_entries if isinstance(entry, User)}:
+        return {
+            key: entry
+            for key, entry in remaining_entries.items()
+            if _user_of(entry) not in removed_users
+        }
+    return remaining_entries
 
 
 def _put_entries(
     entries: Mapping[str, AccessEntry], command: AlterAccess
 ) -> dict[str, AccessEntry]:
     """Validate the command's new entries, and return `entries` with them added."""
-    after = {**entries, **{entry.key: entry for entry in command.put}}
+    new_entries = {**entries, **{entry.key: entry for entry in command.put}}
     for entry in command.put:
         check_entry(entry)
         if not isinstance(entry, User):
-            check_user_exists(after, _user_of(entry))
+            check_user_exists(new_entries, _user_of(entry))
         elif command.replace_users:
             _check_entry_exists(entries, entry)
         elif entries.get(entry.key, entry) != entry and not command.merge_credentials:
             raise StreamlogError(Reason.USER_EXISTS, f"the {entry} exists")
-    return after
+    return new_entries
 
 
-def _check_entry_limit(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEntry]) -> None:
+def _check_entry_limit(
+    old_entries: Mapping[str, AccessEntry], new_entries: Mapping[str, AccessEntry]
+) -> None:
     """Raise INVALID_REQUEST if a change adds access entries beyond the cluster's limit.
 
     ACLs that deny have a higher limit.
     """
-    if len(after) <= max(ENTRIES_MAX, len(before)):
+    if len(new_entries) <= max(ENTRIES_MAX, len(old_entries)):
         return
-    added = [entry for key, entry in after.items() if key not in before]
-    if all(isinstance(each, Acl) and each.deny for each in added):
-        most = ENTRIES_MAX + EXTRA_DENIALS_MAX
-        if len(after) <= most or all(map(_denies_user_everything, added)):
+    added_entries = [entry for key, entry in new_entries.items() if key not in old_entries]
+    if all(isinstance(entry, Acl) and entry.deny for entry in added_entries):
+        entries_max = ENTRIES_MAX + EXTRA_DENIALS_MAX
+        if len(new_entries) <= entries_max or all(map(_denies_user_everything, added_entries)):
             return
         advice = 'remove some, or deny a user ALL on "*"'
     else:
-        most = ENTRIES_MAX
+        entries_max = ENTRIES_MAX
         advice = "use roles and prefixes; denials can still be added"
     raise StreamlogError(
         Reason.INVALID_REQUEST,
-        f"the cluster would have {len(after)} users, API keys, members of roles, ACLs and"
-        f" quotas; at most {most} are allowed: {advice}",
+        f"the cluster would have {len(new_entries)} users, API keys, members of roles, ACLs and"
+        f" quotas; at most {entries_max} are allowed: {advice}",
     )
 
 
@@ -222,9 +238,9 @@ def check_user_exists(entries: Mapping[str, AccessEntry], name: str) -> None:
 
 def _check_entry_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> None:
     if entry.key not in entries:
-        what = f'ACL "{entry}"' if isinstance(entry, Acl) else entry.key
+        entry_description = f'ACL "{entry}"' if isinstance(entry, Acl) else entry.key
         raise StreamlogError(
-            Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {what[:SHOWN_CHARACTERS_MAX]}"
+            Reason.UNKNOWN_ACCESS_ENTRY, f"there is no {entry_description[:SHOWN_CHARACTERS_MAX]}"
         )
 
 

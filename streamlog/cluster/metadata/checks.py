@@ -65,52 +65,57 @@ def check_topic_name(name: str) -> None:
     """Raise INVALID_TOPIC_NAME unless the name is allowed."""
     if _TOPIC_NAME_PATTERN.fullmatch(name) and name not in {".", ".."}:
         return
-    shown = ascii(name[:TOPIC_NAME_CHARACTERS_MAX])
+    quoted_name = ascii(name[:TOPIC_NAME_CHARACTERS_MAX])
     length = len(name)
     raise StreamlogError(
         Reason.INVALID_TOPIC_NAME,
-        f"topic name {shown} ({length} characters) is not allowed: 1 to"
+        f"topic name {quoted_name} ({length} characters) is not allowed: 1 to"
         f" {TOPIC_NAME_CHARACTERS_MAX} characters of [a-zA-Z0-9._-], and not '.' or '..'",
-        {"name": shown, "length": str(length)},
+        {"name": quoted_name, "length": str(length)},
     )
 
 
-def check_partition_count(wanted: int, present: int) -> None:
-    """Raise INVALID_PARTITION_COUNT unless a topic may grow from `present` to `wanted` partitions."""
-    if not present < wanted <= PARTITIONS_PER_TOPIC_MAX:
+def check_partition_count(requested_count: int, current_count: int) -> None:
+    """Raise INVALID_PARTITION_COUNT unless a topic may grow from `current_count` to `requested_count` partitions."""
+    if not current_count < requested_count <= PARTITIONS_PER_TOPIC_MAX:
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
-            f"{wanted} partitions are out of range: {present + 1} to {PARTITIONS_PER_TOPIC_MAX}",
+            f"{requested_count} partitions are out of range: {current_count + 1} to {PARTITIONS_PER_TOPIC_MAX}",
             {
-                "value": str(wanted),
-                "minimum": str(present + 1),
+                "value": str(requested_count),
+                "minimum": str(current_count + 1),
                 "maximum": str(PARTITIONS_PER_TOPIC_MAX),
             },
         )
 
 
-def check_replication_factor(wanted: int, nodes: int, hosts: int) -> None:
-    """Raise INVALID_REPLICATION_FACTOR if `wanted` is below 1, or above the host count or the maximum."""
-    highest = min(hosts, REPLICATION_FACTOR_MAX)
-    if 1 <= wanted <= highest:
+def check_replication_factor(requested_factor: int, node_count: int, host_count: int) -> None:
+    """Raise INVALID_REPLICATION_FACTOR if `requested_factor` is below 1, or above the host count or the maximum."""
+    factor_max = min(host_count, REPLICATION_FACTOR_MAX)
+    if 1 <= requested_factor <= factor_max:
         return
-    shared = (
-        f" on {format_count(hosts, 'host')}, and each replica needs its own host"
-        if hosts < nodes
+    shared_hosts_note = (
+        f" on {format_count(host_count, 'host')}, and each replica needs its own host"
+        if host_count < node_count
         else ""
     )
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
-        f"replication factor {wanted} is out of range: 1 to {highest}"
-        f" ({nodes} {'node is' if nodes == 1 else 'nodes are'} registered{shared})",
-        {"value": str(wanted), "minimum": "1", "maximum": str(highest), "nodes": str(nodes)},
+        f"replication factor {requested_factor} is out of range: 1 to {factor_max}"
+        f" ({node_count} {'node is' if node_count == 1 else 'nodes are'} registered{shared_hosts_note})",
+        {
+            "value": str(requested_factor),
+            "minimum": "1",
+            "maximum": str(factor_max),
+            "nodes": str(node_count),
+        },
     )
 
 
 def apply_override_changes(
-    before: Sequence[tuple[str, str]],
-    set_: Mapping[str, str],
-    unset: Sequence[str],
+    old_overrides: Sequence[tuple[str, str]],
+    overrides_to_set: Mapping[str, str],
+    unset_keys: Sequence[str],
     cluster_version: int,
 ) -> tuple[tuple[tuple[str, str], ...], TopicConfig]:
     """Set and unset a topic's configuration overrides. Return the new overrides and the `TopicConfig`.
@@ -118,62 +123,73 @@ def apply_override_changes(
     Overrides that equal the default are dropped. Stored overrides that this release does not know are
     kept unchanged. Raises INVALID_CONFIG.
     """
-    for key in unset:
+    for key in unset_keys:
         if key not in TOPIC_SETTINGS and not is_declaration(key):
             raise unknown_key_error(key, TOPIC_SETTINGS, "a topic")
-        if key in set_:
+        if key in overrides_to_set:
             raise StreamlogError(
                 Reason.INVALID_CONFIG,
-                f"{key} is both set to {format_for_display(TOPIC_SETTINGS, key, set_[key])} and unset",
-                {"key": key, "value": set_[key]},
+                f"{key} is both set to {format_for_display(TOPIC_SETTINGS, key, overrides_to_set[key])} and unset",
+                {"key": key, "value": overrides_to_set[key]},
             )
     # Only what is new must be known and in range.
-    TopicConfig.from_overrides({key: set_[key] for key in set_ if not is_declaration(key)})
-    for key in filter(is_declaration, sorted(set_)):
-        check_kafka_prefixed_override(key, set_[key])
-    merged = {key: value for key, value in before if key not in unset}
-    merged.update(set_)
-    changed = {*set_, *unset}
+    TopicConfig.from_overrides(
+        {key: overrides_to_set[key] for key in overrides_to_set if not is_declaration(key)}
+    )
+    for key in filter(is_declaration, sorted(overrides_to_set)):
+        check_kafka_prefixed_override(key, overrides_to_set[key])
+    merged_overrides = {key: value for key, value in old_overrides if key not in unset_keys}
+    merged_overrides.update(overrides_to_set)
+    changed_keys = {*overrides_to_set, *unset_keys}
     for name in DERIVED_SETTINGS:
         # The latest change wins, whether a Kafka client or a native one made it.
-        if name in changed and DECLARED_KEY_PREFIX + name not in changed:
-            merged.pop(DECLARED_KEY_PREFIX + name, None)
-        elif name not in changed and DECLARED_KEY_PREFIX + name in changed:
-            merged.pop(name, None)
+        if name in changed_keys and DECLARED_KEY_PREFIX + name not in changed_keys:
+            merged_overrides.pop(DECLARED_KEY_PREFIX + name, None)
+        elif name not in changed_keys and DECLARED_KEY_PREFIX + name in changed_keys:
+            merged_overrides.pop(name, None)
     if cluster_version >= VERSION_WITH_COMPACTION:
         # Declarations from before this version take effect here, so no later than compaction does.
-        merged |= overrides_from_kafka_prefixed(merged, CLEANER_SETTINGS)
-    tiering = TIER_SETTINGS if cluster_version >= VERSION_WITH_TIERED_STORAGE else [REMOTE_STORAGE]
-    merged |= overrides_from_kafka_prefixed(merged, tiering)
-    config = TopicConfig.from_stored(merged)
+        merged_overrides |= overrides_from_kafka_prefixed(merged_overrides, CLEANER_SETTINGS)
+    tiering_settings = (
+        TIER_SETTINGS if cluster_version >= VERSION_WITH_TIERED_STORAGE else [REMOTE_STORAGE]
+    )
+    merged_overrides |= overrides_from_kafka_prefixed(merged_overrides, tiering_settings)
+    config = TopicConfig.from_stored(merged_overrides)
     if config.is_compacted or {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG} & {
-        key.removeprefix(DECLARED_KEY_PREFIX) for key in changed
+        key.removeprefix(DECLARED_KEY_PREFIX) for key in changed_keys
     }:
         TopicConfig.from_overrides(
-            {key: merged[key] for key in merged.keys() & {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG}}
+            {
+                key: merged_overrides[key]
+                for key in merged_overrides.keys() & {MIN_COMPACTION_LAG, MAX_COMPACTION_LAG}
+            }
         )
     _check_settings_supported(config, cluster_version)
     if config.remote_storage_enable and config.is_compacted:
-        why = (
+        error_message = (
             f"a topic cannot have both {REMOTE_STORAGE}=true and {CLEANUP_POLICY}={config.cleanup_policy},"
             f" because records in the object store are not compacted; use {CLEANUP_POLICY}=delete"
         )
-        raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": REMOTE_STORAGE, "value": "true"})
-    kept = {key: value for key, value in merged.items() if key not in TOPIC_SETTINGS}
-    kept.update(config.overrides())
-    return tuple(sorted(kept.items())), config
+        raise StreamlogError(
+            Reason.INVALID_CONFIG, error_message, {"key": REMOTE_STORAGE, "value": "true"}
+        )
+    new_overrides = {
+        key: value for key, value in merged_overrides.items() if key not in TOPIC_SETTINGS
+    }
+    new_overrides.update(config.overrides())
+    return tuple(sorted(new_overrides.items())), config
 
 
 def refuse_tiering_without_object_store(overrides: Mapping[str, str], node_id: int) -> None:
     """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it if there is no object store."""
     for key in (REMOTE_STORAGE, DECLARED_KEY_PREFIX + REMOTE_STORAGE):
         if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):
-            why = (
+            error_message = (
                 f"{REMOTE_STORAGE}=true needs an object store, and node {node_id} has none; set"
                 " remote.storage.location on every node first"
             )
             raise StreamlogError(
-                Reason.INVALID_CONFIG, why, {"key": REMOTE_STORAGE, "value": "true"}
+                Reason.INVALID_CONFIG, error_message, {"key": REMOTE_STORAGE, "value": "true"}
             )
 
 
@@ -184,6 +200,8 @@ def _check_settings_supported(config: TopicConfig, cluster_version: int) -> None
     topic's records by their age, or store records without validating them.
     """
     for key, value in config.overrides().items():
-        if cluster_version < (needed := _CLUSTER_VERSION_BY_SETTING.get(key, 0)):
-            why = version_needed_message(f"topics with {key}={value}", needed, cluster_version)
-            raise StreamlogError(Reason.INVALID_CONFIG, why, {"key": key, "value": value})
+        if cluster_version < (required_version := _CLUSTER_VERSION_BY_SETTING.get(key, 0)):
+            error_message = version_needed_message(
+                f"topics with {key}={value}", required_version, cluster_version
+            )
+            raise StreamlogError(Reason.INVALID_CONFIG, error_message, {"key": key, "value": value})

@@ -70,13 +70,13 @@ def decode_snapshot(data: bytes) -> MetadataState:
     _check_version_known(message.cluster_version)
     state = metadata_state_from_proto(message)
     # Earlier releases wrote no list of controllers, no controller flags and no next replica id.
-    first = initial_state(state.bootstrap_record)
-    controllers = state.controllers or first.controllers
-    partitions = [each for topic in state.topics.values() for each in topic.partitions]
+    bootstrap_state = initial_state(state.bootstrap_record)
+    controllers = state.controllers or bootstrap_state.controllers
+    partitions = [partition for topic in state.topics.values() for partition in topic.partitions]
     return replace(
         state,
         next_metadata_replica_id=max(
-            state.next_metadata_replica_id, first.next_metadata_replica_id
+            state.next_metadata_replica_id, bootstrap_state.next_metadata_replica_id
         ),
         nodes={
             node_id: replace(node, controller=node_id in controllers)
@@ -86,7 +86,7 @@ def decode_snapshot(data: bytes) -> MetadataState:
         partition_count=len(partitions),
         loads=adjust_node_loads({}, partitions),
         controllers=controllers,
-        moving={each.group_id: each for each in partitions if each.moving},
+        moving={partition.group_id: partition for partition in partitions if partition.moving},
     )
 
 

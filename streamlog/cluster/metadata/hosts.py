@@ -24,21 +24,32 @@ def nodes_of_host(state: MetadataState, node: Node) -> list[Node]:
     """Return all nodes on the host of `node`, in the order of their ids."""
     if not node.host:
         return [node]
-    return [each for _, each in sorted(state.nodes.items()) if each.host == node.host]
+    return [
+        cluster_node
+        for _, cluster_node in sorted(state.nodes.items())
+        if cluster_node.host == node.host
+    ]
 
 
 def check_distinct_hosts(
-    state: MetadataState, what: str, wanted: Iterable[NodeId], present: Collection[NodeId] = ()
+    state: MetadataState,
+    subject: str,
+    desired_node_ids: Iterable[NodeId],
+    current_node_ids: Collection[NodeId] = (),
 ) -> None:
-    """Raise INVALID_REQUEST if two of the `wanted` nodes run on the same host.
+    """Raise INVALID_REQUEST if two of the desired nodes run on the same host.
 
-    A pair is tolerated if both nodes are in `present`, the current members. `what` is the subject of the
+    A pair is tolerated if both nodes are in `current_node_ids`, the current members. `subject` is the subject of the
     error message, such as "the controllers".
     """
-    for one, other in combinations(wanted, 2):
-        host = state.nodes[one].host
-        if host and host == state.nodes[other].host and not (one in present and other in present):
+    for first_node_id, second_node_id in combinations(desired_node_ids, 2):
+        host = state.nodes[first_node_id].host
+        if (
+            host
+            and host == state.nodes[second_node_id].host
+            and not (first_node_id in current_node_ids and second_node_id in current_node_ids)
+        ):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"{what} must be on different hosts, but nodes {one} and {other} both run on {host}",
+                f"{subject} must be on different hosts, but nodes {first_node_id} and {second_node_id} both run on {host}",
             )

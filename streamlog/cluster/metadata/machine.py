@@ -148,12 +148,12 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
 def _allocate_producer_ids(
     state: MetadataState, command: AllocateProducerIds
 ) -> CommandDecision[Record]:
-    first = state.next_producer_id
+    first_producer_id = state.next_producer_id
     count = command.count
-    if not 1 <= count <= PRODUCER_IDS_PER_BLOCK_MAX or first + count > PRODUCER_ID_MAX:
+    if not 1 <= count <= PRODUCER_IDS_PER_BLOCK_MAX or first_producer_id + count > PRODUCER_ID_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"a block of {count} producer ids is out of range: 1 to {PRODUCER_IDS_PER_BLOCK_MAX}",
         )
-    record = ProducerIdsAllocated(command.node_id, first + count)
-    return CommandDecision((record,), ProducerIdBlock(first, count))
+    record = ProducerIdsAllocated(command.node_id, first_producer_id + count)
+    return CommandDecision((record,), ProducerIdBlock(first_producer_id, count))

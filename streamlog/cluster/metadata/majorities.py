@@ -13,14 +13,14 @@ from replication.types import NodeId, Position
 from streamlog.cluster.metadata.state import Partition
 
 
-def is_majority(present: int, total: int) -> bool:
-    """Return whether `present` members out of `total` are a majority."""
-    return 2 * present > total
+def is_majority(present_count: int, total_count: int) -> bool:
+    """Return whether `present_count` members out of `total_count` are a majority."""
+    return 2 * present_count > total_count
 
 
 def keeps_majority(members: Collection[NodeId], unavailable: Collection[NodeId]) -> bool:
     """Return whether a majority of `members` remains without the nodes in `unavailable`."""
-    return is_majority(sum(each not in unavailable for each in members), len(members))
+    return is_majority(sum(node_id not in unavailable for node_id in members), len(members))
 
 
 def stays_available_without(partition: Partition, unavailable: Collection[NodeId]) -> bool:
@@ -33,8 +33,14 @@ def stays_available_without(partition: Partition, unavailable: Collection[NodeId
         return False
     if not partition.moving:
         return True
-    without = (*unavailable, *(replica.node_id for replica in partition.lost_leaving_replicas))
-    return all(keeps_majority(nodes, without) for nodes in _earlier_voter_sets(partition, without))
+    non_voting_node_ids = (
+        *unavailable,
+        *(replica.node_id for replica in partition.lost_leaving_replicas),
+    )
+    return all(
+        keeps_majority(nodes, non_voting_node_ids)
+        for nodes in _earlier_voter_sets(partition, non_voting_node_ids)
+    )
 
 
 def _earlier_voter_sets(
@@ -50,15 +56,25 @@ def _earlier_voter_sets(
     the worst case is assumed: nodes in `unavailable`. If a move had several assignments, the voters of
     the intermediate ones are unknown.
     """
-    every = (*partition.replicas, *partition.leaving)
-    placed = dict(zip(every, partition.placed_offsets, strict=True))
-    newest = max(placed[replica] for replica in partition.replicas)
-    left = max((placed[replica] for replica in partition.leaving), default=Position(-1))
-    stay = [each.node_id for each in partition.replicas if placed[each] < newest or newest <= left]
-    leaving = list(dict.fromkeys(replica.node_id for replica in partition.leaving))
-    sets = [list(dict.fromkeys((*leaving, *stay)))]
-    if newest < left:
-        worst_first = sorted(partition.node_ids, key=lambda each: each not in unavailable)
-        others = [each for each in worst_first if each not in leaving]
-        sets.append(leaving + others[: max(0, len(partition.replicas) - len(leaving))])
-    return sets
+    all_replicas = (*partition.replicas, *partition.leaving)
+    offsets_by_replica = dict(zip(all_replicas, partition.placed_offsets, strict=True))
+    newest_assigned_offset = max(offsets_by_replica[replica] for replica in partition.replicas)
+    newest_leaving_offset = max(
+        (offsets_by_replica[replica] for replica in partition.leaving), default=Position(-1)
+    )
+    staying_node_ids = [
+        replica.node_id
+        for replica in partition.replicas
+        if offsets_by_replica[replica] < newest_assigned_offset
+        or newest_assigned_offset <= newest_leaving_offset
+    ]
+    leaving_node_ids = list(dict.fromkeys(replica.node_id for replica in partition.leaving))
+    voter_sets = [list(dict.fromkeys((*leaving_node_ids, *staying_node_ids)))]
+    if newest_assigned_offset < newest_leaving_offset:
+        worst_first = sorted(partition.node_ids, key=lambda node_id: node_id not in unavailable)
+        other_node_ids = [node_id for node_id in worst_first if node_id not in leaving_node_ids]
+        voter_sets.append(
+            leaving_node_ids
+            + other_node_ids[: max(0, len(partition.replicas) - len(leaving_node_ids))]
+        )
+    return voter_sets

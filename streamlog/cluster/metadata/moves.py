@@ -60,28 +60,28 @@ def reassign_partitions(
         )
     if was_request_executed(state, command.request_id):
         return CommandDecision(
-            (), tuple(_find_partition(state, each) for each in command.assignments)
+            (), tuple(_find_partition(state, assignment) for assignment in command.assignments)
         )
-    desired: dict[tuple[int, int], Partition] = {}
+    desired_partitions: dict[tuple[int, int], Partition] = {}
     reassignments: list[Reassignment] = []
     for assignment in command.assignments:
         partition = _find_partition(state, assignment)
         if command.order_only and not _is_only_reordering(partition, assignment):
             continue  # Another assignment came first.
         key = (partition.topic_id, partition.number)
-        if key in desired:
+        if key in desired_partitions:
             raise _invalid_assignment_error(assignment, "is named twice")
         _check_assigned_nodes(state, assignment, partition, command.dead_nodes, command.force)
         replicas = _replicas_for_nodes(state, partition, assignment.node_ids)
-        desired[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
-        _check_leaving_replica_limit(desired[key], assignment)
+        desired_partitions[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
+        _check_leaving_replica_limit(desired_partitions[key], assignment)
         if replicas != partition.replicas:
             reassignments.append(Reassignment(*key, replicas))
-    answer = tuple(desired.values())
+    response = tuple(desired_partitions.values())
     if command.validate_only or not reassignments:
-        return CommandDecision((), answer)
+        return CommandDecision((), response)
     return CommandDecision(
-        (PartitionsReassigned(tuple(reassignments), command.request_id),), answer
+        (PartitionsReassigned(tuple(reassignments), command.request_id),), response
     )
 
 
@@ -95,20 +95,22 @@ def set_replication_factor(
     topic = find_topic(state, command.topic)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
-    able = undrained_nodes(state)
-    check_replication_factor(command.replication_factor, len(able), host_count(able))
-    relocation = MovePlanner(state, command.dead_nodes)
+    eligible_nodes = undrained_nodes(state)
+    check_replication_factor(
+        command.replication_factor, len(eligible_nodes), host_count(eligible_nodes)
+    )
+    planner = MovePlanner(state, command.dead_nodes)
     partitions: list[Partition] = []
     reassignments: list[Reassignment] = []
     for partition in topic.partitions:
-        move = relocation.plan_replica_count(partition, command.replication_factor)
+        move = planner.plan_replica_count(partition, command.replication_factor)
         if move is None:
-            serving = nodes_in_service(state, command.dead_nodes)
-            unit = "hosts" if host_count(serving) < len(serving) else "nodes"
+            in_service_nodes = nodes_in_service(state, command.dead_nodes)
+            unit = "hosts" if host_count(in_service_nodes) < len(in_service_nodes) else "nodes"
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{command.replication_factor} replicas of {command.topic}/{partition.number}:"
-                f" only {host_count(serving)} {unit} are alive and in service:"
+                f" only {host_count(in_service_nodes)} {unit} are alive and in service:"
                 " bring nodes back",
             )
         assignment = Assignment(topic.name, partition.number, move.node_ids)
@@ -117,11 +119,11 @@ def set_replication_factor(
         partitions.append(reassigned_partition(partition, replicas, _UNKNOWN_OFFSET))
         if replicas != partition.replicas:
             reassignments.append(Reassignment(topic.topic_id, partition.number, replicas))
-    resized = replace(topic, partitions=tuple(partitions))
+    resized_topic = replace(topic, partitions=tuple(partitions))
     if command.validate_only or not reassignments:
-        return CommandDecision((), resized)
+        return CommandDecision((), resized_topic)
     return CommandDecision(
-        (PartitionsReassigned(tuple(reassignments), command.request_id),), resized
+        (PartitionsReassigned(tuple(reassignments), command.request_id),), resized_topic
     )
 
 
@@ -152,16 +154,22 @@ def settle_partitions(state: MetadataState, command: SettlePartitions) -> Comman
 
     A report about an earlier assignment of a partition is ignored.
     """
-    settled: dict[tuple[int, int], None] = {}
+    settled_partitions: dict[tuple[int, int], None] = {}
     for group in command.groups:
         topic = state.topics.get(group.topic_id)
         if topic is None or group.partition >= len(topic.partitions):
             continue
         partition = topic.partitions[group.partition]
-        desired = tuple(sorted(replica.replica_id for replica in partition.replicas))
-        if partition.moving and group.version == partition.version and group.replica_ids == desired:
-            settled[(group.topic_id, group.partition)] = None
-    return CommandDecision((PartitionsSettled(tuple(settled)),) if settled else (), None)
+        desired_replica_ids = tuple(sorted(replica.replica_id for replica in partition.replicas))
+        if (
+            partition.moving
+            and group.version == partition.version
+            and group.replica_ids == desired_replica_ids
+        ):
+            settled_partitions[(group.topic_id, group.partition)] = None
+    return CommandDecision(
+        (PartitionsSettled(tuple(settled_partitions)),) if settled_partitions else (), None
+    )
 
 
 # -- checks ---------------------------------------------------------------------------------------
@@ -186,7 +194,7 @@ def _check_assigned_nodes(
     state: MetadataState,
     assignment: Assignment,
     partition: Partition,
-    dead: Collection[NodeId],
+    dead_node_ids: Collection[NodeId],
     force: bool,
 ) -> None:
     nodes = assignment.node_ids
@@ -196,14 +204,14 @@ def _check_assigned_nodes(
             f"is assigned to nodes {_format_node_ids(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
             " needed",
         )
-    present = dict.fromkeys(
+    current_node_ids = dict.fromkeys(
         replica.node_id for replica in (*partition.replicas, *partition.leaving)
     )
     for node_id in nodes:
         node = find_node(state, node_id)
-        if node_id in present:
+        if node_id in current_node_ids:
             continue
-        if node_id in dead:
+        if node_id in dead_node_ids:
             raise _invalid_assignment_error(
                 assignment, f"cannot move to node {node_id}, which seems dead"
             )
@@ -211,23 +219,24 @@ def _check_assigned_nodes(
             raise _invalid_assignment_error(
                 assignment, f"cannot move to node {node_id}, which is drained or in maintenance"
             )
-    what = f"the replicas of {assignment.topic}/{assignment.partition}"
-    check_distinct_hosts(state, what, nodes, partition.node_ids)
+    description = f"the replicas of {assignment.topic}/{assignment.partition}"
+    check_distinct_hosts(state, description, nodes, partition.node_ids)
     if force or sorted(nodes) == sorted(partition.node_ids):
         return
-    for what, members in (("present", partition.node_ids), ("new", nodes)):
-        live = sum(node_id not in dead for node_id in members)
-        if not is_majority(live, len(members)):
+    for description, members in (("present", partition.node_ids), ("new", nodes)):
+        live_count = sum(node_id not in dead_node_ids for node_id in members)
+        if not is_majority(live_count, len(members)):
             raise _majority_at_risk_error(
-                assignment, f"only {live} of its {what} nodes {_format_node_ids(members)} are alive"
+                assignment,
+                f"only {live_count} of its {description} nodes {_format_node_ids(members)} are alive",
             )
 
 
-def _check_leaving_replica_limit(desired: Partition, assignment: Assignment) -> None:
-    if len(desired.leaving) > LEAVING_REPLICAS_MAX:
+def _check_leaving_replica_limit(desired_partition: Partition, assignment: Assignment) -> None:
+    if len(desired_partition.leaving) > LEAVING_REPLICAS_MAX:
         raise _invalid_assignment_error(
             assignment,
-            f"has left {len(desired.leaving)} replicas behind, at most {LEAVING_REPLICAS_MAX} are allowed:"
+            f"has left {len(desired_partition.leaving)} replicas behind, at most {LEAVING_REPLICAS_MAX} are allowed:"
             " wait until the move is settled",
         )
 
@@ -239,17 +248,19 @@ def _replicas_for_nodes(
 
     A replica that is being moved away is reused.
     """
-    present: dict[NodeId, Replica] = {}
+    replicas_by_node: dict[NodeId, Replica] = {}
     for replica in (*partition.replicas, *reversed(partition.leaving)):
-        present.setdefault(replica.node_id, replica)
-    next_id = partition.next_replica_id
+        replicas_by_node.setdefault(replica.node_id, replica)
+    next_replica_id = partition.next_replica_id
     replicas: list[Replica] = []
     for node_id in nodes:
-        known = present.get(node_id)
-        if known is None:
-            known = Replica(ReplicaId(next_id), node_id, state.nodes[node_id].directory_id)
-            next_id += 1
-        replicas.append(known)
+        node_replica = replicas_by_node.get(node_id)
+        if node_replica is None:
+            node_replica = Replica(
+                ReplicaId(next_replica_id), node_id, state.nodes[node_id].directory_id
+            )
+            next_replica_id += 1
+        replicas.append(node_replica)
     return tuple(replicas)
 
 
@@ -257,16 +268,16 @@ def _format_node_ids(nodes: Collection[NodeId]) -> str:
     return ", ".join(str(node_id) for node_id in nodes) or "none"
 
 
-def _invalid_assignment_error(assignment: Assignment, what: str) -> StreamlogError:
+def _invalid_assignment_error(assignment: Assignment, problem: str) -> StreamlogError:
     return StreamlogError(
         Reason.INVALID_REQUEST,
-        f"{assignment.topic}/{assignment.partition} {what}",
+        f"{assignment.topic}/{assignment.partition} {problem}",
     )
 
 
-def _majority_at_risk_error(assignment: Assignment, what: str) -> StreamlogError:
+def _majority_at_risk_error(assignment: Assignment, problem: str) -> StreamlogError:
     return StreamlogError(
         Reason.MAJORITY_AT_RISK,
-        f"{assignment.topic}/{assignment.partition}: {what}",
+        f"{assignment.topic}/{assignment.partition}: {problem}",
         {"topic": assignment.topic, "partition": str(assignment.partition)},
     )

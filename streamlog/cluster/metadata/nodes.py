@@ -66,11 +66,11 @@ def find_node(state: MetadataState, node_id: NodeId) -> Node:
     """Return the node, or raise UNKNOWN_NODE."""
     node = state.nodes.get(node_id)
     if node is None:
-        known = ", ".join(str(each) for each in sorted(state.nodes))
-        gone = " (it was removed)" if node_id in state.removed_nodes else ""
+        registered_ids_text = ", ".join(str(registered_id) for registered_id in sorted(state.nodes))
+        removed_note = " (it was removed)" if node_id in state.removed_nodes else ""
         raise StreamlogError(
             Reason.UNKNOWN_NODE,
-            f"there is no node {node_id}{gone}; registered nodes: {known or 'none'}",
+            f"there is no node {node_id}{removed_note}; registered nodes: {registered_ids_text or 'none'}",
             {"node_id": str(node_id)},
         )
     return node
@@ -104,13 +104,21 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
             " directory and a node id that was never used",
             {"node_id": str(command.node_id), "removed": "true"},
         )
-    known = state.nodes.get(command.node_id)
+    registered_node = state.nodes.get(command.node_id)
     voter = next(
-        (r for r in bootstrap_record.membership.voters if r.node_id == command.node_id),
+        (
+            replica
+            for replica in bootstrap_record.membership.voters
+            if replica.node_id == command.node_id
+        ),
         None,
     )
     directory_id = (
-        known.directory_id if known else voter.directory_id if voter else command.directory_id
+        registered_node.directory_id
+        if registered_node
+        else voter.directory_id
+        if voter
+        else command.directory_id
     )
     if directory_id != command.directory_id:
         raise StreamlogError(
@@ -120,21 +128,23 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
             " never used",
             {"node_id": str(command.node_id), "directory_id": f"{directory_id:032x}"},
         )
-    if command.host and known is None and state.cluster_version < VERSION_WITH_HOSTS:
+    if command.host and registered_node is None and state.cluster_version < VERSION_WITH_HOSTS:
         # It would get replicas that the other nodes of its host already have.
-        why = version_needed_message(
+        error_message = version_needed_message(
             "new nodes with a host name", VERSION_WITH_HOSTS, state.cluster_version
         )
-        raise StreamlogError(Reason.UNSUPPORTED_VERSION, why)
-    if known is not None:
-        replica_id = known.metadata_replica_id
+        raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
+    if registered_node is not None:
+        replica_id = registered_node.metadata_replica_id
     elif voter is not None:
         replica_id = voter.replica_id
     else:
         replica_id = ReplicaId(state.next_metadata_replica_id)
     # A replica assigned to an earlier start is lost too, even if the node has forgotten it.
-    anew = known is not None and known.boot_id != command.boot_id
-    if command.lost_metadata_replica and (replica_id == command.lost_metadata_replica or anew):
+    has_restarted = registered_node is not None and registered_node.boot_id != command.boot_id
+    if command.lost_metadata_replica and (
+        replica_id == command.lost_metadata_replica or has_restarted
+    ):
         replica_id = ReplicaId(state.next_metadata_replica_id)
     record = NodeRegistered(
         command.node_id,
@@ -149,22 +159,26 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
         command.host if state.cluster_version >= VERSION_WITH_HOSTS else "",
     )
     node = node_after_registration(state, record)
-    if known == node:
+    if registered_node == node:
         return CommandDecision((), node)
     return CommandDecision((record,), node)
 
 
 def _check_registration(command: RegisterNode) -> None:
-    for what, value, longest in (
+    for field_name, value, characters_max in (
         ("address", command.address, ADDRESS_CHARACTERS_MAX),
         ("rack", command.rack, RACK_CHARACTERS_MAX),
         ("host", command.host, ADDRESS_CHARACTERS_MAX),
     ):
-        if len(value) > longest or not value.isprintable() or (what == "address" and not value):
+        if (
+            len(value) > characters_max
+            or not value.isprintable()
+            or (field_name == "address" and not value)
+        ):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"{what} {value[:longest]!r} of node {command.node_id} is not printable text of"
-                f" at most {longest} characters",
+                f"{field_name} {value[:characters_max]!r} of node {command.node_id} is not printable text of"
+                f" at most {characters_max} characters",
             )
     if not 1 <= command.node_id < 2**31 or command.directory_id == 0:
         raise StreamlogError(
@@ -194,52 +208,64 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Comma
             " drain the host's nodes one at a time",
         )
     nodes = nodes_of_host(state, node) if command.whole_host else [node]
-    affected_nodes = [each.node_id for each in nodes]
+    affected_node_ids = [affected_node.node_id for affected_node in nodes]
     records = []
-    for each in nodes:
-        wanted = (command.condition, command.replacement)
-        changed = (each.condition, each.replacement) != wanted and not _must_stay_draining(
-            each, nodes, command
-        )
+    for affected_node in nodes:
+        desired_state = (command.condition, command.replacement)
+        should_change = (
+            affected_node.condition,
+            affected_node.replacement,
+        ) != desired_state and not _must_stay_draining(affected_node, nodes, command)
         # Validating a maintenance asks whether the node may go down now, whatever its condition is.
-        if command.condition is NodeCondition.MAINTENANCE and (changed or command.validate_only):
-            _check_maintenance_is_safe(state, each, command, affected_nodes)
-        elif command.condition is NodeCondition.DRAINING and changed:
-            _check_node_can_drain(state, each, command, affected_nodes)
-        if changed:
-            records.append(NodeConditionSet(each.node_id, *wanted, command.request_id))
+        if command.condition is NodeCondition.MAINTENANCE and (
+            should_change or command.validate_only
+        ):
+            _check_maintenance_is_safe(state, affected_node, command, affected_node_ids)
+        elif command.condition is NodeCondition.DRAINING and should_change:
+            _check_node_can_drain(state, affected_node, command, affected_node_ids)
+        if should_change:
+            records.append(
+                NodeConditionSet(affected_node.node_id, *desired_state, command.request_id)
+            )
     return CommandDecision(() if command.validate_only else tuple(records), node)
 
 
-def _must_stay_draining(node: Node, of_host: list[Node], command: SetNodeCondition) -> bool:
+def _must_stay_draining(node: Node, host_nodes: list[Node], command: SetNodeCondition) -> bool:
     """Return whether a draining node must ignore a command that begins or ends its host's maintenance."""
-    conditions = (command.condition, *(each.condition for each in of_host))
-    is_drained = node.condition is NodeCondition.DRAINING
-    return command.whole_host and is_drained and NodeCondition.MAINTENANCE in conditions
+    conditions = (command.condition, *(host_node.condition for host_node in host_nodes))
+    is_draining = node.condition is NodeCondition.DRAINING
+    return command.whole_host and is_draining and NodeCondition.MAINTENANCE in conditions
 
 
 def _check_maintenance_is_safe(
-    state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
+    state: MetadataState,
+    node: Node,
+    command: SetNodeCondition,
+    affected_node_ids: Collection[NodeId],
 ) -> None:
     """Raise MAJORITY_AT_RISK if the metadata or a partition would lose its majority without the node."""
     if command.force:
         return
-    in_maintenance = (
-        other.node_id
-        for other in state.nodes.values()
-        if other.condition is NodeCondition.MAINTENANCE
+    maintenance_node_ids = (
+        other_node.node_id
+        for other_node in state.nodes.values()
+        if other_node.condition is NodeCondition.MAINTENANCE
     )
-    unavailable = dict.fromkeys((*affected_nodes, *command.dead_nodes, *in_maintenance))
+    unavailable = dict.fromkeys((*affected_node_ids, *command.dead_nodes, *maintenance_node_ids))
     _check_controller_majority(state, node, command, unavailable)
-    stuck = [
+    at_risk_partitions = [
         partition
         for partition in state.partitions_on_nodes(node.node_id)
         if not stays_available_without(partition, unavailable)
     ]
-    moving = [partition for partition in stuck if partition.moving]
-    wait = f"; wait for the move of {_format_partitions(state, moving)} to finish" if moving else ""
-    what = f"would be without a majority while node {node.node_id} is in maintenance"
-    _refuse_if_majority_lost(state, node, stuck, what, unavailable, wait)
+    moving_partitions = [partition for partition in at_risk_partitions if partition.moving]
+    wait_advice = (
+        f"; wait for the move of {_format_partitions(state, moving_partitions)} to finish"
+        if moving_partitions
+        else ""
+    )
+    problem = f"would be without a majority while node {node.node_id} is in maintenance"
+    _refuse_if_majority_lost(state, node, at_risk_partitions, problem, unavailable, wait_advice)
 
 
 def _check_controller_majority(
@@ -250,83 +276,91 @@ def _check_controller_majority(
 ) -> None:
     """Raise MAJORITY_AT_RISK if the current or planned controllers lack a majority without the node."""
     unavailable = dict.fromkeys((*unavailable, *command.lost_voters))
-    for what, members in (
+    for members_description, members in (
         ("controllers", state.controllers),
         ("nodes that vote on the metadata now", command.voters),
         ("nodes that voted on the metadata before", command.old_voters),
     ):
         if node.node_id not in members or keeps_majority(members, unavailable):
             continue
-        left = sum(each not in unavailable for each in members)
-        change = ""
+        available_count = sum(node_id not in unavailable for node_id in members)
+        change_note = ""
         if command.voters and (command.old_voters or command.voters != state.controllers):
-            present = sorted(dict.fromkeys((*command.voters, *command.old_voters)))
-            change = (
+            voting_node_ids = sorted(dict.fromkeys((*command.voters, *command.old_voters)))
+            change_note = (
                 f"; the controllers are changing (desired: {_format_node_ids(state.controllers)};"
-                f" voting: {_format_node_ids(present)}): wait until that is done"
+                f" voting: {_format_node_ids(voting_node_ids)}): wait until that is done"
             )
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"without node {node.node_id} only {left} of {len(members)} {what}"
-            f" would serve (away: {_format_node_ids(unavailable)}): the metadata would have no majority{change}",
+            f"without node {node.node_id} only {available_count} of {len(members)} {members_description}"
+            f" would serve (away: {_format_node_ids(unavailable)}): the metadata would have no majority{change_note}",
             {"node_id": str(node.node_id)},
         )
 
 
 def _check_node_can_drain(
-    state: MetadataState, node: Node, command: SetNodeCondition, affected_nodes: Collection[NodeId]
+    state: MetadataState,
+    node: Node,
+    command: SetNodeCondition,
+    affected_node_ids: Collection[NodeId],
 ) -> None:
     """Raise StreamlogError unless the node's replicas can be copied to other nodes."""
     if command.replacement:
-        other = find_node(state, command.replacement)
-        usable = other.condition is NodeCondition.ACTIVE and other is not node
-        if not usable or other.node_id in command.dead_nodes:
+        replacement_node = find_node(state, command.replacement)
+        is_usable = (
+            replacement_node.condition is NodeCondition.ACTIVE and replacement_node is not node
+        )
+        if not is_usable or replacement_node.node_id in command.dead_nodes:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"node {other.node_id} cannot replace node {node.node_id}: it must be another"
+                f"node {replacement_node.node_id} cannot replace node {node.node_id}: it must be another"
                 " one, alive, and neither drained nor in maintenance",
             )
-    others = host_count(
-        other
-        for other in state.nodes.values()
-        if other.node_id not in affected_nodes and other.condition is not NodeCondition.DRAINING
+    other_host_count = host_count(
+        other_node
+        for other_node in state.nodes.values()
+        if other_node.node_id not in affected_node_ids
+        and other_node.condition is not NodeCondition.DRAINING
     )
-    unit = "host" if any(each.host for each in state.nodes.values()) else "node"
+    unit = "host" if any(cluster_node.host for cluster_node in state.nodes.values()) else "node"
     for partition in state.partitions_on_nodes(node.node_id):
-        if len(partition.replicas) > others:
+        if len(partition.replicas) > other_host_count:
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{_format_partitions(state, [partition])} has {len(partition.replicas)} replicas, and only"
-                f" {others} other {unit}s can hold one: add a {unit}, or lower the replication factor",
+                f" {other_host_count} other {unit}s can hold one: add a {unit}, or lower the replication factor",
             )
     if command.force:
         return
     # Draining stops no node, so only the desired placement counts. After a forced recovery the
     # old majority is gone permanently, and the partition still reaches its desired placement.
-    dead = command.dead_nodes
-    stuck = [
+    dead_node_ids = command.dead_nodes
+    at_risk_partitions = [
         partition
         for partition in state.partitions_on_nodes(node.node_id)
-        if not keeps_majority(partition.node_ids, dead)
+        if not keeps_majority(partition.node_ids, dead_node_ids)
     ]
-    _refuse_if_majority_lost(state, node, stuck, "has no majority that could copy it", dead)
+    _refuse_if_majority_lost(
+        state, node, at_risk_partitions, "has no majority that could copy it", dead_node_ids
+    )
 
 
 def _refuse_if_majority_lost(
     state: MetadataState,
     node: Node,
-    stuck: list[Partition],
-    what: str,
+    at_risk_partitions: list[Partition],
+    problem: str,
     unavailable: Collection[NodeId],
-    more: str = "",
+    extra_advice: str = "",
 ) -> None:
-    """Raise MAJORITY_AT_RISK for the partitions in `stuck`, which lack a majority, if there are any."""
-    if stuck:
+    """Raise MAJORITY_AT_RISK for the partitions in `at_risk_partitions`, which lack a majority, if there are any."""
+    if at_risk_partitions:
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"{_format_partitions(state, stuck)} {what} (away: {_format_node_ids(unavailable)}){more}; bring nodes back, add"
+            f"{_format_partitions(state, at_risk_partitions)} {problem} (away: {_format_node_ids(unavailable)}){extra_advice}; bring nodes back, add"
             f" replicas{FORCE_ADVICE}",
-            {"node_id": str(node.node_id), "partitions": str(len(stuck))},
+            {"node_id": str(node.node_id), "partitions": str(len(at_risk_partitions))},
         )
 
 
@@ -349,13 +383,13 @@ def remove_node(state: MetadataState, command: RemoveNode) -> CommandDecision[Re
             f" desired: {_format_node_ids(state.controllers)}): wait until it no longer votes",
             {"node_id": str(node.node_id)},
         )
-    held = state.partitions_on_nodes(node.node_id)
-    if held:
+    hosted_partitions = state.partitions_on_nodes(node.node_id)
+    if hosted_partitions:
         raise StreamlogError(
             Reason.NODE_IN_USE,
-            f"node {node.node_id} holds {len(held)} replicas ({_format_partitions(state, held)}): drain it"
+            f"node {node.node_id} holds {len(hosted_partitions)} replicas ({_format_partitions(state, hosted_partitions)}): drain it"
             " first",
-            {"node_id": str(node.node_id), "partitions": str(len(held))},
+            {"node_id": str(node.node_id), "partitions": str(len(hosted_partitions))},
         )
     record = NodeRemoved(node.node_id, command.request_id)
     return CommandDecision(() if command.validate_only else (record,), node)
@@ -363,33 +397,35 @@ def remove_node(state: MetadataState, command: RemoveNode) -> CommandDecision[Re
 
 def set_controllers(state: MetadataState, command: SetControllers) -> CommandDecision[Record]:
     """Validate a new set of controllers, the metadata's Raft voters, and return the record to commit."""
-    wanted = tuple(sorted(dict.fromkeys(command.node_ids)))
-    if not 1 <= len(command.node_ids) <= CONTROLLERS_MAX or len(wanted) != len(command.node_ids):
+    new_controllers = tuple(sorted(dict.fromkeys(command.node_ids)))
+    if not 1 <= len(command.node_ids) <= CONTROLLERS_MAX or len(new_controllers) != len(
+        command.node_ids
+    ):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"controllers {_format_node_ids(command.node_ids)}: 1 to {CONTROLLERS_MAX} different nodes are"
             " needed, best 1, 3 or 5",
         )
-    if wanted == state.controllers:
-        return CommandDecision((), wanted)
-    for node_id in wanted:
+    if new_controllers == state.controllers:
+        return CommandDecision((), new_controllers)
+    for node_id in new_controllers:
         node = find_node(state, node_id)
         if node_id not in state.controllers and node.condition is not NodeCondition.ACTIVE:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
                 f"node {node_id} is drained or in maintenance: it cannot become a controller",
             )
-    check_distinct_hosts(state, "the controllers", wanted, state.controllers)
+    check_distinct_hosts(state, "the controllers", new_controllers, state.controllers)
     # The current voters need no check, because this commits only if a majority of them is alive.
-    live = sum(node_id not in command.dead_nodes for node_id in wanted)
-    if not is_majority(live, len(wanted)):
+    live_count = sum(node_id not in command.dead_nodes for node_id in new_controllers)
+    if not is_majority(live_count, len(new_controllers)):
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
-            f"only {live} of the {len(wanted)} new controllers {_format_node_ids(wanted)} are alive",
+            f"only {live_count} of the {len(new_controllers)} new controllers {_format_node_ids(new_controllers)} are alive",
         )
     if command.validate_only:
-        return CommandDecision((), wanted)
-    return CommandDecision((ControllersSet(wanted, command.request_id),), wanted)
+        return CommandDecision((), new_controllers)
+    return CommandDecision((ControllersSet(new_controllers, command.request_id),), new_controllers)
 
 
 def raise_cluster_version(
@@ -404,23 +440,23 @@ def raise_cluster_version(
             Reason.INVALID_REQUEST,
             f"the cluster has version {state.cluster_version}, and cannot go back to {version}",
         )
-    behind = [node for node in state.nodes.values() if node.supported_version < version]
-    if behind:
-        known = ", ".join(
+    outdated_nodes = [node for node in state.nodes.values() if node.supported_version < version]
+    if outdated_nodes:
+        supported_versions_text = ", ".join(
             f"node {node.node_id} supports {node.supported_version}"
-            for node in sorted(behind, key=lambda node: node.node_id)[:_LISTED_IN_ERROR_MAX]
+            for node in sorted(outdated_nodes, key=lambda node: node.node_id)[:_LISTED_IN_ERROR_MAX]
         )
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"cluster version {version} is not known to all nodes ({known}): start the new release on"
+            f"cluster version {version} is not known to all nodes ({supported_versions_text}): start the new release on"
             " every node first",
         )
-    marks = (
+    purpose_records = (
         _backfill_topic_purposes(state)
         if state.cluster_version < VERSION_WITH_TOPIC_PURPOSES <= version
         else ()
     )
-    records = (*marks, ClusterVersionRaised(version, command.request_id))
+    records = (*purpose_records, ClusterVersionRaised(version, command.request_id))
     return CommandDecision(
         () if command.validate_only else records, RaiseClusterVersionResult(version)
     )
@@ -443,7 +479,8 @@ def _format_node_ids(nodes: Iterable[NodeId]) -> str:
 
 def _format_partitions(state: MetadataState, partitions: list[Partition]) -> str:
     names = [
-        f"{state.topics[p.topic_id].name}/{p.number}" for p in partitions[:_LISTED_IN_ERROR_MAX]
+        f"{state.topics[partition.topic_id].name}/{partition.number}"
+        for partition in partitions[:_LISTED_IN_ERROR_MAX]
     ]
-    more = len(partitions) - len(names)
-    return ", ".join(names) + (f" and {more} more" if more else "")
+    unlisted_count = len(partitions) - len(names)
+    return ", ".join(names) + (f" and {unlisted_count} more" if unlisted_count else "")

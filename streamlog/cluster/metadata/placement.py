@@ -69,8 +69,8 @@ class _NodeTopicLoad:
     leaders: int
 
     def leader_sort_key(self) -> tuple[int, int, int, int]:
-        who = self.candidate
-        return (who.fallback_tier, self.leaders, who.total_leaders, who.node_id)
+        candidate = self.candidate
+        return (candidate.fallback_tier, self.leaders, candidate.total_leaders, candidate.node_id)
 
 
 class _NodeChooser:
@@ -103,13 +103,13 @@ class _NodeChooser:
         # nodes together in every round.
         rounds_left = (partitions_left - 1) * count // len(self._loads)
         self._counts_load_of_other_topics = not (rounds_left and self._shuffles_ties)
-        first = self._least_loaded_node()
+        first_node_id = self._least_loaded_node()
         if not self._ring.are_all_nodes_near:
             # An exact balance in every round would leave a node little choice among its partners.
-            self._equal_load_threshold = self._loads[first].replicas + min(
+            self._equal_load_threshold = self._loads[first_node_id].replicas + min(
                 rounds_left // 4, _LEEWAY_REPLICAS
             )
-        nodes = self._ring.complete_replica_set(first, count, self._rank_node)
+        nodes = self._ring.complete_replica_set(first_node_id, count, self._rank_node)
         for node_id in nodes:
             load = self._loads[node_id]
             load.replicas += 1
@@ -119,9 +119,9 @@ class _NodeChooser:
     def _least_loaded_node(self) -> NodeId:
         if self._ring.are_all_nodes_near:
             return min(self._ring.next_replica_candidates(()), key=self._rank_node)
-        while (current := self._heap_entry(self._load_heap[0][-1])) != self._load_heap[0]:
-            heapq.heapreplace(self._load_heap, current)
-        return current[-1]
+        while (heap_entry := self._heap_entry(self._load_heap[0][-1])) != self._load_heap[0]:
+            heapq.heapreplace(self._load_heap, heap_entry)
+        return heap_entry[-1]
 
     def _heap_entry(self, node_id: NodeId) -> tuple[int, int, NodeId]:
         load = self._loads[node_id]
@@ -151,9 +151,9 @@ class _NodeChooser:
         )
 
 
-def _shuffle_key(node_id: NodeId, turn: int) -> int:
-    """Return a pseudo-random sort key for a node. Each value of `turn` gives the nodes another order."""
-    return pow(node_id * 1_000_003 + turn * 7_919, 5, 2**31 - 1)
+def _shuffle_key(node_id: NodeId, seed: int) -> int:
+    """Return a pseudo-random sort key for a node. Each value of `seed` gives the nodes another order."""
+    return pow(node_id * 1_000_003 + seed * 7_919, 5, 2**31 - 1)
 
 
 def place_partitions(
@@ -164,88 +164,108 @@ def place_partitions(
     Requires 1 <= replication_factor <= the number of hosts, and distinct node ids.
     """
     invariant(
-        1 <= replication_factor <= len({each.host or each.node_id for each in candidates}),
+        1
+        <= replication_factor
+        <= len({candidate.host or candidate.node_id for candidate in candidates}),
         "placement needs a host for every replica",
         replication_factor=replication_factor,
         nodes=len(candidates),
     )
-    ordered = sorted(candidates, key=lambda c: c.node_id)
-    loads = {c.node_id: _NodeTopicLoad(c, c.topic_replicas, c.topic_leaders) for c in ordered}
+    sorted_candidates = sorted(candidates, key=lambda candidate: candidate.node_id)
+    loads = {
+        candidate.node_id: _NodeTopicLoad(
+            candidate, candidate.topic_replicas, candidate.topic_leaders
+        )
+        for candidate in sorted_candidates
+    }
     chooser = _NodeChooser(loads)
-    sets: list[list[NodeId]] = []
+    replica_sets: list[list[NodeId]] = []
     leaders: list[NodeId] = []
-    for left in range(partition_count, 0, -1):
-        nodes = chooser.choose_nodes(replication_factor, left)
+    for remaining_count in range(partition_count, 0, -1):
+        nodes = chooser.choose_nodes(replication_factor, remaining_count)
         leader = min(nodes, key=lambda node: loads[node].leader_sort_key())
         loads[leader].leaders += 1
-        sets.append(nodes)
+        replica_sets.append(nodes)
         leaders.append(leader)
-    first = min(candidate.fallback_tier for candidate in candidates)
-    able = {node: load for node, load in loads.items() if load.candidate.fallback_tier == first}
-    _balance_leaders(sets, leaders, able)
+    best_tier = min(candidate.fallback_tier for candidate in candidates)
+    eligible_loads = {
+        node: load for node, load in loads.items() if load.candidate.fallback_tier == best_tier
+    }
+    _balance_leaders(replica_sets, leaders, eligible_loads)
     return tuple(
-        (leader, *_rotate_followers([node for node in nodes if node != leader], number))
-        for number, (nodes, leader) in enumerate(zip(sets, leaders, strict=True))
+        (leader, *_rotate_followers([node for node in nodes if node != leader], partition))
+        for partition, (nodes, leader) in enumerate(zip(replica_sets, leaders, strict=True))
     )
 
 
 def _balance_leaders(
-    sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _NodeTopicLoad]
+    replica_sets: list[list[NodeId]], leaders: list[NodeId], loads: dict[NodeId, _NodeTopicLoad]
 ) -> None:
     """Change `leaders`, the preferred leader of each partition, to spread leadership evenly over nodes.
 
-    `sets` has each partition's replica nodes, and `loads` the nodes that may lead. Stop when no node can
+    `replica_sets` has each partition's replica nodes, and `loads` the nodes that may lead. Stop when no node can
     pass a leadership, directly or through other nodes, to one that leads at least two fewer partitions.
     """
-    led: dict[NodeId, list[int]] = {node: [] for node in loads}
-    for number, leader in enumerate(leaders):
-        led[leader].append(number)
+    partitions_by_leader: dict[NodeId, list[int]] = {node: [] for node in loads}
+    for partition, leader in enumerate(leaders):
+        partitions_by_leader[leader].append(partition)
     while True:
-        least = min(load.leaders for load in loads.values())
-        heavy = [node for node in loads if led[node] and loads[node].leaders >= least + 2]
-        heavy.sort(key=lambda node: (-loads[node].leaders, node))
-        if not any(_shed_one_leadership(node, sets, leaders, led, loads) for node in heavy):
+        leader_count_min = min(load.leaders for load in loads.values())
+        overloaded_nodes = [
+            node
+            for node in loads
+            if partitions_by_leader[node] and loads[node].leaders >= leader_count_min + 2
+        ]
+        overloaded_nodes.sort(key=lambda node: (-loads[node].leaders, node))
+        if not any(
+            _shed_one_leadership(node, replica_sets, leaders, partitions_by_leader, loads)
+            for node in overloaded_nodes
+        ):
             return
 
 
 def _shed_one_leadership(
-    start: NodeId,
-    sets: list[list[NodeId]],
+    start_node: NodeId,
+    replica_sets: list[list[NodeId]],
     leaders: list[NodeId],
-    led: dict[NodeId, list[int]],
+    partitions_by_leader: dict[NodeId, list[int]],
     loads: dict[NodeId, _NodeTopicLoad],
 ) -> bool:
-    """Relieve the node `start` of one leadership, in favour of a node that leads at least two fewer.
+    """Relieve `start_node` of one leadership, in favour of a node that leads at least two fewer.
 
     If the two nodes share no suitable partition, each node on the shortest path between them takes one
     leadership and passes on another. Return False if there is no such path.
     """
-    came_by: dict[NodeId, int] = {}
-    queue = deque([start])
+    arrival_partitions: dict[NodeId, int] = {}
+    queue = deque([start_node])
     while queue:
         node = queue.popleft()
-        if loads[node].leaders <= loads[start].leaders - 2:
-            loads[start].leaders -= 1
+        if loads[node].leaders <= loads[start_node].leaders - 2:
+            loads[start_node].leaders -= 1
             loads[node].leaders += 1
-            while node != start:
-                number = came_by[node]
-                giver = leaders[number]
-                led[giver].remove(number)
-                led[node].append(number)
-                leaders[number] = node
-                node = giver
+            while node != start_node:
+                partition = arrival_partitions[node]
+                previous_leader = leaders[partition]
+                partitions_by_leader[previous_leader].remove(partition)
+                partitions_by_leader[node].append(partition)
+                leaders[partition] = node
+                node = previous_leader
             return True
-        for number in led[node]:
-            for other in sets[number]:
-                if other in loads and other != start and other not in came_by:
-                    came_by[other] = number
-                    queue.append(other)
+        for partition in partitions_by_leader[node]:
+            for replica_node in replica_sets[partition]:
+                if (
+                    replica_node in loads
+                    and replica_node != start_node
+                    and replica_node not in arrival_partitions
+                ):
+                    arrival_partitions[replica_node] = partition
+                    queue.append(replica_node)
     return False
 
 
-def _rotate_followers(nodes: list[NodeId], by: int) -> list[NodeId]:
+def _rotate_followers(nodes: list[NodeId], step_count: int) -> list[NodeId]:
     """Rotate the followers, so that a dead leader's partitions do not all go to one node."""
     if not nodes:
         return nodes
-    cut = by % len(nodes)
-    return nodes[cut:] + nodes[:cut]
+    split_index = step_count % len(nodes)
+    return nodes[split_index:] + nodes[:split_index]

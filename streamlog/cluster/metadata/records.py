@@ -432,7 +432,7 @@ def topics_changed_by(record: Record) -> list[int]:
         case TopicCreated() | TopicConfigured() | PartitionsAdded() | TopicDeleted():
             return [record.topic_id]
         case PartitionsReassigned():
-            return [each.topic_id for each in record.reassignments]
+            return [reassignment.topic_id for reassignment in record.reassignments]
         case PartitionsSettled():
             return [topic_id for topic_id, _ in record.partitions]
         case _:
@@ -443,5 +443,9 @@ def users_deleted_by(record: Record) -> list[str]:
     """Return the users that a record removes without replacing them."""
     if not isinstance(record, AccessChanged):
         return []
-    kept = {each.name for each in record.added if isinstance(each, User)}
-    return [e.name for e in record.removed if isinstance(e, User) and e.name not in kept]
+    added_user_names = {entry.name for entry in record.added if isinstance(entry, User)}
+    return [
+        entry.name
+        for entry in record.removed
+        if isinstance(entry, User) and entry.name not in added_user_names
+    ]

@@ -53,29 +53,31 @@ def undrained_nodes(state: MetadataState) -> list[Node]:
     return [node for node in state.nodes.values() if node.condition is not NodeCondition.DRAINING]
 
 
-def nodes_in_service(state: MetadataState, dead: Collection[NodeId]) -> list[Node]:
+def nodes_in_service(state: MetadataState, dead_node_ids: Collection[NodeId]) -> list[Node]:
     """Return the nodes that should get new replicas: alive, not drained and not in maintenance."""
     return [
         node
         for node in state.nodes.values()
-        if node.condition is NodeCondition.ACTIVE and node.node_id not in dead
+        if node.condition is NodeCondition.ACTIVE and node.node_id not in dead_node_ids
     ]
 
 
 def placement_candidates(
-    state: MetadataState, topic: Topic | None, dead: Collection[NodeId]
+    state: MetadataState, topic: Topic | None, dead_node_ids: Collection[NodeId]
 ) -> list[PlacementCandidate]:
     """Return the nodes with their current loads, as candidates for placement."""
-    of_topic = adjust_node_loads({}, topic.partitions if topic else ())
+    topic_loads = adjust_node_loads({}, topic.partitions if topic else ())
     return [
         PlacementCandidate(
             node.node_id,
             node.rack,
-            of_topic.get(node.node_id, _NO_LOAD).replicas,
-            of_topic.get(node.node_id, _NO_LOAD).leaders,
+            topic_loads.get(node.node_id, _NO_LOAD).replicas,
+            topic_loads.get(node.node_id, _NO_LOAD).leaders,
             state.loads.get(node.node_id, _NO_LOAD).replicas,
             state.loads.get(node.node_id, _NO_LOAD).leaders,
-            2 if node.node_id in dead else int(node.condition is NodeCondition.MAINTENANCE),
+            2
+            if node.node_id in dead_node_ids
+            else int(node.condition is NodeCondition.MAINTENANCE),
             node.host,
         )
         for node in undrained_nodes(state)
@@ -111,19 +113,27 @@ class MovePlanner:
             undrained_nodes(state), dict.fromkeys(self._nodes_in_service, 0), state.nodes.values()
         )
 
-    def plan_replacement(self, partition: Partition, gone: NodeId) -> PlannedMove | None:
-        """Plan to move the partition's replica off node `gone`. Return None if no node can take it."""
-        named = self._state.nodes[gone].replacement if gone in self._state.nodes else NodeId(0)
-        kept = [node_id for node_id in partition.node_ids if node_id != gone]
-        if named and named in self._nodes_in_service and not self._shares_host(named, kept):
-            found: NodeId | None = named
+    def plan_replacement(self, partition: Partition, leaving_node_id: NodeId) -> PlannedMove | None:
+        """Plan to move the partition's replica off node `leaving_node_id`. Return None if no node can take it."""
+        named_replacement_id = (
+            self._state.nodes[leaving_node_id].replacement
+            if leaving_node_id in self._state.nodes
+            else NodeId(0)
+        )
+        kept_node_ids = [node_id for node_id in partition.node_ids if node_id != leaving_node_id]
+        if (
+            named_replacement_id
+            and named_replacement_id in self._nodes_in_service
+            and not self._shares_host(named_replacement_id, kept_node_ids)
+        ):
+            new_node_id: NodeId | None = named_replacement_id
         else:
-            found = self._best_additional_node(partition, kept)
-        if found is None:
+            new_node_id = self._best_additional_node(partition, kept_node_ids)
+        if new_node_id is None:
             return None
-        nodes = _replace_node(partition.node_ids, gone, found)
-        if found != named and not self._ring.are_all_nodes_near:
-            nodes = self._relocate_if_overloaded(partition, nodes, found)
+        nodes = _replace_node(partition.node_ids, leaving_node_id, new_node_id)
+        if new_node_id != named_replacement_id and not self._ring.are_all_nodes_near:
+            nodes = self._relocate_if_overloaded(partition, nodes, new_node_id)
         return self._apply_move_to_loads(PlannedMove(partition, nodes))
 
     def plan_replica_count(self, partition: Partition, count: int) -> PlannedMove | None:
@@ -132,10 +142,10 @@ class MovePlanner:
         while len(nodes) > count:
             nodes.remove(self._best_node_to_remove(partition, nodes))
         while len(nodes) < count:
-            found = self._best_additional_node(partition, nodes)
-            if found is None:
+            new_node_id = self._best_additional_node(partition, nodes)
+            if new_node_id is None:
                 return None
-            nodes.append(found)
+            nodes.append(new_node_id)
         return self._apply_move_to_loads(PlannedMove(partition, tuple(nodes)))
 
     def plan_balance(self, count: int) -> list[PlannedMove]:
@@ -146,10 +156,10 @@ class MovePlanner:
         fixes = chain(self._plan_host_separation(), self._plan_moves_to_fewer_peers())
         return self._plan_moves(
             count,
-            lambda each: (
+            lambda partitions: (
                 next(fixes, None)
                 or self._plan_one_replica_move()
-                or self._plan_one_leader_move(each)
+                or self._plan_one_leader_move(partitions)
             ),
         )
 
@@ -167,24 +177,26 @@ class MovePlanner:
     def _plan_moves(
         self, count: int, choose: Callable[[Collection[Partition]], PlannedMove | None]
     ) -> list[PlannedMove]:
-        present = {partition.group_id: partition for partition in self._partitions_not_moving()}
-        for partition in present.values():
+        partitions_by_group = {
+            partition.group_id: partition for partition in self._partitions_not_moving()
+        }
+        for partition in partitions_by_group.values():
             self._index_partition_by_node(partition)
         moves: dict[int, PlannedMove] = {}
         while len(moves) < count:
-            move = choose(present.values())
+            move = choose(partitions_by_group.values())
             if move is None:
                 break
             group_id = move.partition.group_id
             # If a partition is planned twice, merge both into one move.
-            first = moves.get(group_id)
+            earlier_move = moves.get(group_id)
             moves[group_id] = PlannedMove(
-                first.partition if first else move.partition, move.node_ids
+                earlier_move.partition if earlier_move else move.partition, move.node_ids
             )
-            present[group_id] = self._partition_after_move(move)
+            partitions_by_group[group_id] = self._partition_after_move(move)
             for node_id in move.partition.node_ids:
                 del self._partitions_by_node[node_id][group_id]
-            self._index_partition_by_node(present[group_id])
+            self._index_partition_by_node(partitions_by_group[group_id])
         return [move for move in moves.values() if move.node_ids != move.partition.node_ids]
 
     def _index_partition_by_node(self, partition: Partition) -> None:
@@ -201,83 +213,99 @@ class MovePlanner:
 
     # -- choice ----------------------------------------------------------------------------------
 
-    def _best_additional_node(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
+    def _best_additional_node(
+        self, partition: Partition, kept_node_ids: Sequence[NodeId]
+    ) -> NodeId | None:
         """Return the least loaded node that can hold another replica of the partition, or None.
 
-        `kept` lists the nodes of the partition's other replicas.
+        `kept_node_ids` lists the nodes of the partition's other replicas.
         """
-        of_topic = self._topic_loads(partition.topic_id)
+        topic_loads = self._topic_loads(partition.topic_id)
         return min(
-            self._ring.next_replica_candidates(kept),
+            self._ring.next_replica_candidates(kept_node_ids),
             key=lambda node_id: (
-                of_topic.get(node_id, _NO_LOAD).replicas,
+                topic_loads.get(node_id, _NO_LOAD).replicas,
                 *self._load_sort_key(node_id),
             ),
             default=None,
         )
 
     def _relocate_if_overloaded(
-        self, partition: Partition, nodes: tuple[NodeId, ...], added: NodeId
+        self, partition: Partition, nodes: tuple[NodeId, ...], new_node_id: NodeId
     ) -> tuple[NodeId, ...]:
         """Return `nodes` as the partition's planned replica nodes, or else a set of less loaded nodes.
 
-        Another set is tried if the newly `added` node is overloaded, or if the nodes are too far apart in
+        Another set is tried if the newly `new_node_id` node is overloaded, or if the nodes are too far apart in
         the placement ring.
         """
-        average = sum(load.replicas for load in self._loads_by_node.values()) / len(
+        average_load = sum(load.replicas for load in self._loads_by_node.values()) / len(
             self._nodes_in_service
         )
-        load = self._loads_by_node[added].replicas
+        load = self._loads_by_node[new_node_id].replicas
         if (
-            load <= average * DRAIN_LOAD_FACTOR_MAX
+            load <= average_load * DRAIN_LOAD_FACTOR_MAX
             and self._ring.distance_over_limit(nodes) <= REPLICA_DISTANCE_MAX
         ):
             return nodes
-        for empty in self._least_loaded_nodes(added):
-            other = self._choose_replica_nodes_near(partition, empty)
-            new = [
-                self._loads_by_node[each].replicas
-                for each in other
-                if each not in partition.node_ids
+        for light_node_id in self._least_loaded_nodes(new_node_id):
+            alternative_nodes = self._choose_replica_nodes_near(partition, light_node_id)
+            added_node_loads = [
+                self._loads_by_node[node_id].replicas
+                for node_id in alternative_nodes
+                if node_id not in partition.node_ids
             ]
-            has_room = bool(new) and max(new) < max(load, average * DRAIN_LOAD_FACTOR_MAX)
-            if has_room and self._is_placement_no_worse(other, nodes):
-                return other
+            has_room = bool(added_node_loads) and max(added_node_loads) < max(
+                load, average_load * DRAIN_LOAD_FACTOR_MAX
+            )
+            if has_room and self._is_placement_no_worse(alternative_nodes, nodes):
+                return alternative_nodes
         return nodes
 
-    def _least_loaded_nodes(self, full: NodeId) -> list[NodeId]:
-        """Return the least loaded nodes of the cluster, then of the rack and host of node `full`."""
+    def _least_loaded_nodes(self, heavy_node_id: NodeId) -> list[NodeId]:
+        """Return the least loaded nodes of the cluster, then of the rack and host of node `heavy_node_id`."""
         nodes = self._state.nodes
-        by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
-        in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
-        on_host = [each for each in in_rack if each != full and self._shares_host(each, [full])]
-        lists = (by_load, in_rack, on_host)
-        return list(dict.fromkeys(each for some in lists for each in some[:NODES_TRIED_MAX]))
+        nodes_by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
+        rack_nodes = [
+            node_id for node_id in nodes_by_load if nodes[node_id].rack == nodes[heavy_node_id].rack
+        ]
+        host_nodes = [
+            node_id
+            for node_id in rack_nodes
+            if node_id != heavy_node_id and self._shares_host(node_id, [heavy_node_id])
+        ]
+        node_lists = (nodes_by_load, rack_nodes, host_nodes)
+        return list(
+            dict.fromkeys(
+                node_id for node_list in node_lists for node_id in node_list[:NODES_TRIED_MAX]
+            )
+        )
 
     def _choose_replica_nodes_near(
-        self, partition: Partition, first: NodeId, *, keep: bool = False
+        self, partition: Partition, first_node_id: NodeId, *, keep: bool = False
     ) -> tuple[NodeId, ...]:
-        """Return new replica nodes for the partition: `first` and its least loaded ring neighbours.
+        """Return new replica nodes for the partition: `first_node_id` and its least loaded ring neighbours.
 
         Return the partition's current nodes if there are too few others. With `keep`, the nodes that
         already hold the partition are preferred to less loaded ones.
         """
-        present = partition.node_ids
+        current_node_ids = partition.node_ids
 
         def rank(node_id: NodeId) -> tuple[int, ...]:
-            holds = node_id in present
+            has_replica = node_id in current_node_ids
             return (
-                keep and not holds,
-                self._loads_by_node[node_id].replicas - holds,
-                not holds,
+                keep and not has_replica,
+                self._loads_by_node[node_id].replicas - has_replica,
+                not has_replica,
                 node_id,
             )
 
-        nodes = self._ring.complete_replica_set(first, len(present), rank)
-        if len(nodes) < len(present):
-            return present
-        added = (node_id for node_id in nodes if node_id not in present)
-        return tuple(node_id if node_id in nodes else next(added) for node_id in present)
+        nodes = self._ring.complete_replica_set(first_node_id, len(current_node_ids), rank)
+        if len(nodes) < len(current_node_ids):
+            return current_node_ids
+        added_node_ids = (node_id for node_id in nodes if node_id not in current_node_ids)
+        return tuple(
+            node_id if node_id in nodes else next(added_node_ids) for node_id in current_node_ids
+        )
 
     def _plan_host_separation(self) -> Iterator[PlannedMove]:
         """Yield moves that give each replica its own host, as far as there are enough hosts."""
@@ -288,11 +316,13 @@ class MovePlanner:
             if self._are_on_distinct_hosts(nodes):
                 continue
             for node_id in reversed(partition.node_ids):
-                kept = [each for each in nodes if each != node_id]
-                if self._shares_host(node_id, kept) and (
-                    found := self._best_additional_node(partition, kept)
+                kept_node_ids = [
+                    other_node_id for other_node_id in nodes if other_node_id != node_id
+                ]
+                if self._shares_host(node_id, kept_node_ids) and (
+                    new_node_id := self._best_additional_node(partition, kept_node_ids)
                 ):
-                    nodes = _replace_node(nodes, node_id, found)
+                    nodes = _replace_node(nodes, node_id, new_node_id)
             if nodes != partition.node_ids:
                 yield self._apply_move_to_loads(PlannedMove(partition, nodes))
 
@@ -303,31 +333,34 @@ class MovePlanner:
         """
         if self._ring.are_all_nodes_near:
             return
-        by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
+        partitions_by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
         for partition in self._partitions_not_moving():
-            by_nodes.setdefault(partition.node_ids, []).append(partition)
-        sharing: dict[NodeId, set[NodeId]] = {}
-        for nodes in by_nodes:
+            partitions_by_nodes.setdefault(partition.node_ids, []).append(partition)
+        partners_by_node: dict[NodeId, set[NodeId]] = {}
+        for nodes in partitions_by_nodes:
             for node_id in nodes:
-                sharing.setdefault(node_id, set()).update(nodes)
-        for nodes, partitions in by_nodes.items():
-            overreach = self._ring.distance_over_limit(nodes)
-            has_too_many = any(len(sharing[each]) - 1 > PARTNERS_MAX for each in nodes)
-            can_move = self._are_on_distinct_hosts(nodes) and all(
-                each in self._nodes_in_service for each in nodes
+                partners_by_node.setdefault(node_id, set()).update(nodes)
+        for nodes, partitions in partitions_by_nodes.items():
+            excess_distance = self._ring.distance_over_limit(nodes)
+            has_too_many_partners = any(
+                len(partners_by_node[node_id]) - 1 > PARTNERS_MAX for node_id in nodes
             )
-            if not (overreach and has_too_many and can_move):
+            can_move = self._are_on_distinct_hosts(nodes) and all(
+                node_id in self._nodes_in_service for node_id in nodes
+            )
+            if not (excess_distance and has_too_many_partners and can_move):
                 continue
             for partition in partitions:
                 options = [
-                    self._choose_replica_nodes_near(partition, first, keep=True) for first in nodes
+                    self._choose_replica_nodes_near(partition, first_node_id, keep=True)
+                    for first_node_id in nodes
                 ]
-                best = min((len({*each, *nodes}), each) for each in options)[1]
+                best_nodes = min((len({*option, *nodes}), option) for option in options)[1]
                 if self._ring.distance_over_limit(
-                    best
-                ) == overreach or not self._is_placement_no_worse(best, nodes):
+                    best_nodes
+                ) == excess_distance or not self._is_placement_no_worse(best_nodes, nodes):
                     break
-                yield self._apply_move_to_loads(PlannedMove(partition, best))
+                yield self._apply_move_to_loads(PlannedMove(partition, best_nodes))
 
     def _best_node_to_remove(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
@@ -335,17 +368,19 @@ class MovePlanner:
         Nodes that are out of service go first, and then nodes that share a host. After that the
         preferred leader is spared, and the choice is by most used rack, then by highest load.
         """
-        of_topic = self._topic_loads(partition.topic_id)
-        used = self._count_nodes_by_rack(nodes)
+        topic_loads = self._topic_loads(partition.topic_id)
+        node_counts_by_rack = self._count_nodes_by_rack(nodes)
 
         def rank(node_id: NodeId) -> tuple[bool, bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
             return (
                 node_id not in self._nodes_in_service,
-                self._shares_host(node_id, [each for each in nodes if each != node_id]),
+                self._shares_host(
+                    node_id, [other_node_id for other_node_id in nodes if other_node_id != node_id]
+                ),
                 node_id != nodes[0],
-                used[node.rack if node else ""],
-                of_topic.get(node_id, _NO_LOAD).replicas,
+                node_counts_by_rack[node.rack if node else ""],
+                topic_loads.get(node_id, _NO_LOAD).replicas,
                 self._loads_by_node.get(node_id, _NO_LOAD).replicas,
                 node_id,
             )
@@ -354,84 +389,110 @@ class MovePlanner:
 
     def _plan_one_replica_move(self) -> PlannedMove | None:
         """Plan to move a replica from a heavily loaded node to one with at least two fewer replicas."""
-        by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
-        for full in by_load[: -1 - NODES_TRIED_MAX : -1]:
-            held = self._partitions_by_node.get(full, {}).values()
-            for empty in self._least_loaded_nodes(full):
-                if self._loads_by_node[full].replicas - self._loads_by_node[empty].replicas < 2:
+        nodes_by_load = sorted(self._nodes_in_service, key=self._load_sort_key)
+        for heavy_node_id in nodes_by_load[: -1 - NODES_TRIED_MAX : -1]:
+            hosted_partitions = self._partitions_by_node.get(heavy_node_id, {}).values()
+            for light_node_id in self._least_loaded_nodes(heavy_node_id):
+                if (
+                    self._loads_by_node[heavy_node_id].replicas
+                    - self._loads_by_node[light_node_id].replicas
+                    < 2
+                ):
                     break
                 move = self._best_replica_move(
-                    held, full, empty
-                ) or self._best_whole_partition_move(held, empty)
+                    hosted_partitions, heavy_node_id, light_node_id
+                ) or self._best_whole_partition_move(hosted_partitions, light_node_id)
                 if move is not None:
                     return self._apply_move_to_loads(move)
         return None
 
     def _best_replica_move(
-        self, partitions: Collection[Partition], full: NodeId, empty: NodeId
+        self, partitions: Collection[Partition], heavy_node_id: NodeId, light_node_id: NodeId
     ) -> PlannedMove | None:
-        """Return the best move of a replica from `full` to `empty`, or None if there is none."""
-        leads = self._loads_by_node[full].leaders > self._loads_by_node[empty].leaders
+        """Return the best move of a replica from `heavy_node_id` to `light_node_id`, or None if there is none."""
+        should_move_leader = (
+            self._loads_by_node[heavy_node_id].leaders > self._loads_by_node[light_node_id].leaders
+        )
 
         def rank(partition: Partition) -> tuple[int, bool, int]:
-            of_topic = self._topic_loads(partition.topic_id)
-            surplus = of_topic.get(full, _NO_LOAD).replicas - of_topic.get(empty, _NO_LOAD).replicas
-            return (-surplus, (partition.preferred_leader == full) is not leads, partition.group_id)
+            topic_loads = self._topic_loads(partition.topic_id)
+            surplus = (
+                topic_loads.get(heavy_node_id, _NO_LOAD).replicas
+                - topic_loads.get(light_node_id, _NO_LOAD).replicas
+            )
+            return (
+                -surplus,
+                (partition.preferred_leader == heavy_node_id) is not should_move_leader,
+                partition.group_id,
+            )
 
         @cache
         def allows(nodes: tuple[NodeId, ...]) -> bool:
-            return empty not in nodes and self._is_placement_no_worse(
-                _replace_node(nodes, full, empty), nodes
+            return light_node_id not in nodes and self._is_placement_no_worse(
+                _replace_node(nodes, heavy_node_id, light_node_id), nodes
             )
 
-        able = [partition for partition in partitions if allows(partition.node_ids)]
-        if not able:
+        movable_partitions = [partition for partition in partitions if allows(partition.node_ids)]
+        if not movable_partitions:
             return None
-        chosen = min(able, key=rank)
-        return PlannedMove(chosen, _replace_node(chosen.node_ids, full, empty))
+        best_partition = min(movable_partitions, key=rank)
+        return PlannedMove(
+            best_partition, _replace_node(best_partition.node_ids, heavy_node_id, light_node_id)
+        )
 
     def _best_whole_partition_move(
-        self, partitions: Collection[Partition], empty: NodeId
+        self, partitions: Collection[Partition], light_node_id: NodeId
     ) -> PlannedMove | None:
-        """Return the most helpful move of a whole partition to node `empty` and its ring neighbours.
+        """Return the most helpful move of a whole partition to node `light_node_id` and its ring neighbours.
 
         Return None if no such move makes the nodes' loads more even.
         """
         if self._ring.are_all_nodes_near:
             return None
-        best = None
+        best_move = None
         best_gain = 0
-        for old, partition in {each.node_ids: each for each in partitions}.items():
-            new = self._choose_replica_nodes_near(partition, empty)
+        for old_node_ids, partition in {
+            partition.node_ids: partition for partition in partitions
+        }.items():
+            new_node_ids = self._choose_replica_nodes_near(partition, light_node_id)
             # A positive gain lowers the sum of the squared loads, so balancing comes to an end.
-            gain = sum(self._loads_by_node[each].replicas - 1 for each in old if each not in new)
-            gain -= sum(self._loads_by_node[each].replicas for each in new if each not in old)
-            if gain > best_gain and self._is_placement_no_worse(new, old):
-                best = PlannedMove(partition, new)
+            gain = sum(
+                self._loads_by_node[node_id].replicas - 1
+                for node_id in old_node_ids
+                if node_id not in new_node_ids
+            )
+            gain -= sum(
+                self._loads_by_node[node_id].replicas
+                for node_id in new_node_ids
+                if node_id not in old_node_ids
+            )
+            if gain > best_gain and self._is_placement_no_worse(new_node_ids, old_node_ids):
+                best_move = PlannedMove(partition, new_node_ids)
                 best_gain = gain
-        return best
+        return best_move
 
     def _plan_one_leader_move(self, partitions: Collection[Partition]) -> PlannedMove | None:
         """Plan to change one partition's preferred leader to a node that leads at least two fewer."""
         for partition in partitions:
             leader = partition.preferred_leader
-            able = [
+            eligible_node_ids = [
                 node_id
                 for node_id in partition.node_ids[1:]
                 if node_id in self._nodes_in_service
                 and self._loads_by_node[leader].leaders - self._loads_by_node[node_id].leaders >= 2
                 and not self._is_needless_coordinator_move(partition, node_id)
             ]
-            if able:
-                least = min(
-                    able, key=lambda node_id: (self._loads_by_node[node_id].leaders, node_id)
+            if eligible_node_ids:
+                new_leader = min(
+                    eligible_node_ids,
+                    key=lambda node_id: (self._loads_by_node[node_id].leaders, node_id),
                 )
-                rest = [node_id for node_id in partition.node_ids if node_id != least]
-                return self._apply_move_to_loads(PlannedMove(partition, (least, *rest)))
+                followers = [node_id for node_id in partition.node_ids if node_id != new_leader]
+                return self._apply_move_to_loads(PlannedMove(partition, (new_leader, *followers)))
         return None
 
-    def _is_needless_coordinator_move(self, partition: Partition, to: NodeId) -> bool:
-        """Return whether giving a queue coordinator's partition to the node `to` would be pointless.
+    def _is_needless_coordinator_move(self, partition: Partition, target_node_id: NodeId) -> bool:
+        """Return whether giving a queue coordinator's partition to the node `target_node_id` would be pointless.
 
         It is pointless if the coordinators are already spread evenly. Messaging places each queue's topic
         on its coordinator's node. Moving coordinators to make up for those topics would only send all
@@ -444,35 +505,40 @@ class MovePlanner:
         ):
             return False
         loads = self._topic_loads(partition.topic_id)
-        return loads[partition.preferred_leader].leaders - loads[to].leaders < 2
+        return loads[partition.preferred_leader].leaders - loads[target_node_id].leaders < 2
 
     # -- bookkeeping -----------------------------------------------------------------------------
 
     def _count_nodes_by_rack(self, nodes: Iterable[NodeId]) -> dict[str, int]:
-        used: dict[str, int] = {}
+        node_counts_by_rack: dict[str, int] = {}
         for node_id in nodes:
             node = self._state.nodes.get(node_id)
             rack = node.rack if node else ""
-            used[rack] = used.get(rack, 0) + 1
-        return used
+            node_counts_by_rack[rack] = node_counts_by_rack.get(rack, 0) + 1
+        return node_counts_by_rack
 
-    def _is_placement_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
-        """Return whether the replica nodes `new` are placed at least as well as `old`.
+    def _is_placement_no_worse(
+        self, new_node_ids: Sequence[NodeId], old_node_ids: Sequence[NodeId]
+    ) -> bool:
+        """Return whether the replica nodes `new_node_ids` are placed at least as well as `old_node_ids`.
 
         They must be on distinct hosts, use as many racks, and be as close together in the placement ring.
         """
-        is_as_near = self._ring.distance_over_limit(new) <= self._ring.distance_over_limit(old)
+        is_as_near = self._ring.distance_over_limit(new_node_ids) <= self._ring.distance_over_limit(
+            old_node_ids
+        )
         return (
             is_as_near
-            and self._are_on_distinct_hosts(new)
-            and len(self._count_nodes_by_rack(new)) >= len(self._count_nodes_by_rack(old))
+            and self._are_on_distinct_hosts(new_node_ids)
+            and len(self._count_nodes_by_rack(new_node_ids))
+            >= len(self._count_nodes_by_rack(old_node_ids))
         )
 
     def _are_on_distinct_hosts(self, nodes: Sequence[NodeId]) -> bool:
         return len(set(map(self._ring.host_of, nodes))) == len(nodes)
 
-    def _shares_host(self, node_id: NodeId, others: Iterable[NodeId]) -> bool:
-        return self._ring.host_of(node_id) in map(self._ring.host_of, others)
+    def _shares_host(self, node_id: NodeId, other_node_ids: Iterable[NodeId]) -> bool:
+        return self._ring.host_of(node_id) in map(self._ring.host_of, other_node_ids)
 
     def _load_sort_key(self, node_id: NodeId) -> tuple[int, NodeId]:
         return (self._loads_by_node[node_id].replicas, node_id)
@@ -486,25 +552,29 @@ class MovePlanner:
 
     def _apply_move_to_loads(self, move: PlannedMove) -> PlannedMove:
         """Update the nodes' planned replica and leader counts for this move, and return the move."""
-        before = move.partition
-        after = self._partition_after_move(move)
-        topic_id = before.topic_id
-        of_topic = adjust_node_loads(self._topic_loads(topic_id), [before], -1)
-        self._loads_by_topic[topic_id] = adjust_node_loads(of_topic, [after])
-        totals = adjust_node_loads(adjust_node_loads(self._loads_by_node, [before], -1), [after])
+        old_partition = move.partition
+        new_partition = self._partition_after_move(move)
+        topic_id = old_partition.topic_id
+        topic_loads = adjust_node_loads(self._topic_loads(topic_id), [old_partition], -1)
+        self._loads_by_topic[topic_id] = adjust_node_loads(topic_loads, [new_partition])
+        total_loads = adjust_node_loads(
+            adjust_node_loads(self._loads_by_node, [old_partition], -1), [new_partition]
+        )
         self._loads_by_node = {
-            node_id: totals.get(node_id, _NO_LOAD) for node_id in self._loads_by_node
+            node_id: total_loads.get(node_id, _NO_LOAD) for node_id in self._loads_by_node
         }
         return move
 
     def _partition_after_move(self, move: PlannedMove) -> Partition:
         """Return the partition after the move. Only the node ids of its replicas are meaningful."""
-        some = move.partition.replicas[0]
+        template_replica = move.partition.replicas[0]
         return replace(
             move.partition,
-            replicas=tuple(replace(some, node_id=node_id) for node_id in move.node_ids),
+            replicas=tuple(replace(template_replica, node_id=node_id) for node_id in move.node_ids),
         )
 
 
-def _replace_node(nodes: Iterable[NodeId], old: NodeId, new: NodeId) -> tuple[NodeId, ...]:
-    return tuple(new if node_id == old else node_id for node_id in nodes)
+def _replace_node(
+    nodes: Iterable[NodeId], old_node_id: NodeId, new_node_id: NodeId
+) -> tuple[NodeId, ...]:
+    return tuple(new_node_id if node_id == old_node_id else node_id for node_id in nodes)

@@ -50,7 +50,7 @@ def was_request_executed(state: MetadataState, request_id: int) -> bool:
 
 def node_after_registration(state: MetadataState, record: NodeRegistered) -> Node:
     """Return the node as it is after this registration."""
-    known = state.nodes.get(record.node_id)
+    registered_node = state.nodes.get(record.node_id)
     return Node(
         record.node_id,
         record.address,
@@ -60,8 +60,8 @@ def node_after_registration(state: MetadataState, record: NodeRegistered) -> Nod
         record.registered_at_ms,
         record.metadata_replica_id,
         record.node_id in state.controllers,
-        known.condition if known else NodeCondition.ACTIVE,
-        known.replacement if known else NodeId(0),
+        registered_node.condition if registered_node else NodeCondition.ACTIVE,
+        registered_node.replacement if registered_node else NodeId(0),
         record.supported_version,
         record.listeners,
         record.host,
@@ -69,18 +69,18 @@ def node_after_registration(state: MetadataState, record: NodeRegistered) -> Nod
 
 
 def _new_partitions(
-    topic_id: int, placed: tuple[Placed, ...], first: int, offset: Position
+    topic_id: int, placements: tuple[Placed, ...], first_partition_number: int, offset: Position
 ) -> tuple[Partition, ...]:
     return tuple(
         Partition(
             topic_id,
-            number,
-            each.group_id,
-            interned(each.replicas),
-            (offset,) * len(each.replicas),
-            1 + max(replica.replica_id for replica in each.replicas),
+            partition_number,
+            placement.group_id,
+            interned(placement.replicas),
+            (offset,) * len(placement.replicas),
+            1 + max(replica.replica_id for replica in placement.replicas),
         )
-        for number, each in enumerate(placed, start=first)
+        for partition_number, placement in enumerate(placements, start=first_partition_number)
     )
 
 
@@ -101,27 +101,33 @@ def new_topic(record: TopicCreated, offset: Position) -> Topic:
 
 
 def topic_with_added_partitions(
-    topic: Topic, placed: tuple[Placed, ...], offset: Position, user: str
+    topic: Topic, placements: tuple[Placed, ...], offset: Position, user: str
 ) -> Topic:
-    """Return a copy of the topic with the `placed` partitions appended, and counted as made by `user`."""
-    more = _new_partitions(topic.topic_id, placed, len(topic.partitions), offset)
+    """Return a copy of the topic with the partitions in `placements` appended, and counted as made by `user`."""
+    new_partitions = _new_partitions(topic.topic_id, placements, len(topic.partitions), offset)
     return replace(
         topic,
-        partitions=topic.partitions + more,
+        partitions=topic.partitions + new_partitions,
         routing_epoch=topic.routing_epoch + 1,
-        created_partitions=_count_partitions_for_creator(topic.created_partitions, user, len(more)),
+        created_partitions=_count_partitions_for_creator(
+            topic.created_partitions, user, len(new_partitions)
+        ),
     )
 
 
 def _count_partitions_for_creator(
-    before: tuple[CreatedPartitions, ...], user: str, count: int
+    creator_counts: tuple[CreatedPartitions, ...], user: str, added_count: int
 ) -> tuple[CreatedPartitions, ...]:
-    """Return the partition counts per creator, with `count` more partitions for `user`."""
+    """Return the partition counts per creator, with `added_count` more partitions for `user`."""
     if not user:
-        return before
-    counts = {each.user: each.partition_count for each in before}
-    counts[user] = counts.get(user, 0) + count
-    return tuple(CreatedPartitions(*each) for each in sorted(counts.items()))
+        return creator_counts
+    counts_by_user = {
+        creator_count.user: creator_count.partition_count for creator_count in creator_counts
+    }
+    counts_by_user[user] = counts_by_user.get(user, 0) + added_count
+    return tuple(
+        CreatedPartitions(*user_and_count) for user_and_count in sorted(counts_by_user.items())
+    )
 
 
 def replay(state: MetadataState, record: Record, offset: Position) -> MetadataState:
@@ -159,21 +165,21 @@ def _apply_record(state: MetadataState, record: Record, offset: Position) -> Met
             if topic is None:
                 return state
             config = topic_config_from_overrides(record.overrides)
-            altered = replace(topic, overrides=record.overrides, config=config)
-            return _remember_request_id(_with_topic_stored(state, altered), record.request_id)
+            altered_topic = replace(topic, overrides=record.overrides, config=config)
+            return _remember_request_id(_with_topic_stored(state, altered_topic), record.request_id)
         case PartitionsAdded():
             topic = state.topics.get(record.topic_id)
             if topic is None:
                 return state
-            grown = topic_with_added_partitions(topic, record.partitions, offset, record.user)
-            return _remember_request_id(_with_topic_stored(state, grown), record.request_id)
+            grown_topic = topic_with_added_partitions(topic, record.partitions, offset, record.user)
+            return _remember_request_id(_with_topic_stored(state, grown_topic), record.request_id)
         case TopicDeleted():
             return _remember_request_id(
                 _apply_topic_deletion(state, record.topic_id), record.request_id
             )
         case ProducerIdsAllocated():
-            highest = max(state.next_producer_id, record.next_producer_id)
-            return replace(state, next_producer_id=highest)
+            next_producer_id = max(state.next_producer_id, record.next_producer_id)
+            return replace(state, next_producer_id=next_producer_id)
         case NodeConditionSet():
             return _remember_request_id(_apply_node_condition(state, record), record.request_id)
         case NodeRemoved():
@@ -188,8 +194,8 @@ def _apply_record(state: MetadataState, record: Record, offset: Position) -> Met
             version = max(state.cluster_version, record.version)
             return _remember_request_id(replace(state, cluster_version=version), record.request_id)
         case PartitionsReassigned():
-            for each in record.reassignments:
-                state = _apply_reassignment(state, each, offset)
+            for reassignment in record.reassignments:
+                state = _apply_reassignment(state, reassignment, offset)
             return _remember_request_id(state, record.request_id)
         case PartitionsSettled():
             return _apply_finished_moves(state, record.partitions)
@@ -218,19 +224,27 @@ def _apply_access_change(state: MetadataState, record: AccessChanged) -> Metadat
 
 
 def _apply_node_registration(state: MetadataState, record: NodeRegistered) -> MetadataState:
-    known = state.nodes.get(record.node_id)
+    existing_node = state.nodes.get(record.node_id)
     node_id = record.node_id
-    voters = {each.node_id: each.replica_id for each in state.bootstrap_record.membership.voters}
-    before = voters.get(node_id) if known is None else known.metadata_replica_id
-    joins = known is None and node_id not in state.controllers
-    renewed = before is not None and before != record.metadata_replica_id
+    replica_ids_by_voter = {
+        voter.node_id: voter.replica_id for voter in state.bootstrap_record.membership.voters
+    }
+    previous_replica_id = (
+        replica_ids_by_voter.get(node_id)
+        if existing_node is None
+        else existing_node.metadata_replica_id
+    )
+    is_joining = existing_node is None and node_id not in state.controllers
+    has_new_replica = (
+        previous_replica_id is not None and previous_replica_id != record.metadata_replica_id
+    )
     return replace(
         state,
         nodes={**state.nodes, record.node_id: node_after_registration(state, record)},
         next_metadata_replica_id=max(
             state.next_metadata_replica_id, record.metadata_replica_id + 1
         ),
-        members_version=state.members_version + (joins or renewed),
+        members_version=state.members_version + (is_joining or has_new_replica),
     )
 
 
@@ -238,8 +252,8 @@ def _apply_node_condition(state: MetadataState, record: NodeConditionSet) -> Met
     node = state.nodes.get(record.node_id)
     if node is None:
         return state
-    changed = replace(node, condition=record.condition, replacement=record.replacement)
-    return replace(state, nodes={**state.nodes, node.node_id: changed})
+    updated_node = replace(node, condition=record.condition, replacement=record.replacement)
+    return replace(state, nodes={**state.nodes, node.node_id: updated_node})
 
 
 def _apply_node_removal(state: MetadataState, node_id: NodeId) -> MetadataState:
@@ -269,25 +283,26 @@ def reassigned_partition(
     partition: Partition, replicas: tuple[Replica, ...], offset: Position
 ) -> Partition:
     """Return a copy of the partition that is assigned to `replicas`."""
-    every = (*partition.replicas, *partition.leaving)
-    before = dict(zip(every, partition.placed_offsets, strict=True))
-    placed = tuple(before.get(replica, offset) for replica in replicas)
+    all_replicas = (*partition.replicas, *partition.leaving)
+    offsets_by_replica = dict(zip(all_replicas, partition.placed_offsets, strict=True))
+    placement_offsets = tuple(offsets_by_replica.get(replica, offset) for replica in replicas)
     if sorted(replicas) == sorted(partition.replicas):  # only the order changes
-        placed += partition.placed_offsets[len(replicas) :]
-        return replace(partition, replicas=replicas, placed_offsets=placed)
-    leaving = dict.fromkeys((*partition.leaving, *partition.replicas))
+        placement_offsets += partition.placed_offsets[len(replicas) :]
+        return replace(partition, replicas=replicas, placed_offsets=placement_offsets)
+    leaving_replicas = dict.fromkeys((*partition.leaving, *partition.replicas))
     for replica in replicas:
-        leaving.pop(replica, None)
+        leaving_replicas.pop(replica, None)
     return replace(
         partition,
         replicas=replicas,
-        placed_offsets=placed + tuple(before[replica] for replica in leaving),
+        placed_offsets=placement_offsets
+        + tuple(offsets_by_replica[replica] for replica in leaving_replicas),
         next_replica_id=max(
             partition.next_replica_id, 1 + max(replica.replica_id for replica in replicas)
         ),
         version=partition.version + 1,
         moving=True,
-        leaving=tuple(leaving),
+        leaving=tuple(leaving_replicas),
     )
 
 
@@ -303,9 +318,12 @@ def _apply_reassignment(
 
 
 def _apply_finished_moves(
-    state: MetadataState, partitions: Iterable[tuple[int, int]]
+    state: MetadataState, partition_keys: Iterable[tuple[int, int]]
 ) -> MetadataState:
-    found = (_find_partition(state, topic_id, number) for topic_id, number in partitions)
+    moved_partitions = (
+        _find_partition(state, topic_id, partition_number)
+        for topic_id, partition_number in partition_keys
+    )
     return _with_partitions_replaced(
         state,
         [
@@ -316,7 +334,7 @@ def _apply_finished_moves(
                 never_settled=False,
                 placed_offsets=partition.placed_offsets[: len(partition.replicas)],
             )
-            for partition in found
+            for partition in moved_partitions
             if partition
         ],
     )
@@ -329,42 +347,49 @@ def _find_partition(state: MetadataState, topic_id: int, number: int) -> Partiti
     return topic.partitions[number]
 
 
-def _with_partitions_replaced(state: MetadataState, changed: list[Partition]) -> MetadataState:
+def _with_partitions_replaced(
+    state: MetadataState, changed_partitions: list[Partition]
+) -> MetadataState:
     """Return the state with these existing partitions replaced. Each may occur only once."""
-    topics, by_name = _mutable_topic_tables(state)
+    topics, topics_by_name = _mutable_topic_tables(state)
     loads = state.loads
-    moving = dict(state.moving)
-    by_topic: dict[int, dict[int, Partition]] = {}
-    for partition in changed:
-        by_topic.setdefault(partition.topic_id, {})[partition.number] = partition
-        moving.pop(partition.group_id, None)
+    moving_partitions = dict(state.moving)
+    changes_by_topic: dict[int, dict[int, Partition]] = {}
+    for partition in changed_partitions:
+        changes_by_topic.setdefault(partition.topic_id, {})[partition.number] = partition
+        moving_partitions.pop(partition.group_id, None)
         if partition.moving:
-            moving[partition.group_id] = partition
-    for topic_id, numbers in by_topic.items():
+            moving_partitions[partition.group_id] = partition
+    for topic_id, partitions_by_number in changes_by_topic.items():
         topic = topics[topic_id]
-        loads = adjust_node_loads(loads, [topic.partitions[number] for number in numbers], -1)
-        loads = adjust_node_loads(loads, numbers.values())
-        partitions = tuple(numbers.get(each.number, each) for each in topic.partitions)
-        topics[topic_id] = by_name[topic.name] = replace(topic, partitions=partitions)
-    return replace(state, loads=loads, moving=moving)
+        loads = adjust_node_loads(
+            loads, [topic.partitions[number] for number in partitions_by_number], -1
+        )
+        loads = adjust_node_loads(loads, partitions_by_number.values())
+        partitions = tuple(
+            partitions_by_number.get(old_partition.number, old_partition)
+            for old_partition in topic.partitions
+        )
+        topics[topic_id] = topics_by_name[topic.name] = replace(topic, partitions=partitions)
+    return replace(state, loads=loads, moving=moving_partitions)
 
 
 # Topics.
 
 
 def _with_topic_stored(state: MetadataState, topic: Topic) -> MetadataState:
-    before = state.topics.get(topic.topic_id)
-    present = len(before.partitions) if before else 0
-    more = topic.partitions[present:]
-    new_groups = (partition.group_id for partition in more)
-    topics, by_name = _mutable_topic_tables(state)
-    topics[topic.topic_id] = by_name[topic.name] = topic
+    old_topic = state.topics.get(topic.topic_id)
+    old_partition_count = len(old_topic.partitions) if old_topic else 0
+    new_partitions = topic.partitions[old_partition_count:]
+    new_group_ids = (partition.group_id for partition in new_partitions)
+    topics, topics_by_name = _mutable_topic_tables(state)
+    topics[topic.topic_id] = topics_by_name[topic.name] = topic
     return replace(
         state,
         next_topic_id=max(state.next_topic_id, topic.topic_id + 1),
-        next_group_id=max(state.next_group_id, max(new_groups, default=0) + 1),
-        partition_count=state.partition_count + len(more),
-        loads=adjust_node_loads(state.loads, more),
+        next_group_id=max(state.next_group_id, max(new_group_ids, default=0) + 1),
+        partition_count=state.partition_count + len(new_partitions),
+        loads=adjust_node_loads(state.loads, new_partitions),
     )
 
 

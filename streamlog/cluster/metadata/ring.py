@@ -57,21 +57,21 @@ class PlacementRing:
         tiers: Mapping[NodeId, int],
         leaving: Iterable[NodeLocation] = (),
     ) -> None:
-        by_id = sorted(members, key=lambda node: node.node_id)
-        self._nodes_in_order = [node.node_id for node in _alternate_racks_and_hosts(by_id)]
+        sorted_members = sorted(members, key=lambda node: node.node_id)
+        self._nodes_in_order = [node.node_id for node in _alternate_racks_and_hosts(sorted_members)]
         self._position_by_node = {
-            node_id: place for place, node_id in enumerate(self._nodes_in_order)
+            node_id: position for position, node_id in enumerate(self._nodes_in_order)
         }
-        every = (*by_id, *leaving)
-        self._rack_by_node = {node.node_id: node.rack for node in every}
-        self._host_by_node = {node.node_id: node.host for node in every if node.host}
+        all_nodes = (*sorted_members, *leaving)
+        self._rack_by_node = {node.node_id: node.rack for node in all_nodes}
+        self._host_by_node = {node.node_id: node.host for node in all_nodes if node.host}
         self._fallback_tier_by_node = tiers
         self._nodes_by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
         for node_id in sorted(tiers):
             key = (tiers[node_id], self._rack_by_node[node_id])
             self._nodes_by_tier_and_rack.setdefault(key, []).append(node_id)
         self._replica_candidates_cache: dict[tuple[NodeId, ...], list[NodeId]] = {}
-        self.are_all_nodes_near = len(by_id) <= 2 * REPLICA_DISTANCE_MAX + 1
+        self.are_all_nodes_near = len(sorted_members) <= 2 * REPLICA_DISTANCE_MAX + 1
         """Whether the ring is so small that any two nodes are near enough to share a partition."""
 
     def host_of(self, node_id: NodeId) -> str | NodeId:
@@ -83,12 +83,15 @@ class PlacementRing:
 
         The limit is `REPLICA_DISTANCE_MAX` positions.
         """
-        places = [
+        positions = [
             self._position_by_node[node_id]
             for node_id in nodes
             if node_id in self._position_by_node
         ]
-        gaps = (abs(one - other) for one, other in combinations(places, 2))
+        gaps = (
+            abs(first_position - second_position)
+            for first_position, second_position in combinations(positions, 2)
+        )
         return (
             max(
                 [REPLICA_DISTANCE_MAX, *(min(gap, len(self._nodes_in_order) - gap) for gap in gaps)]
@@ -96,33 +99,36 @@ class PlacementRing:
             - REPLICA_DISTANCE_MAX
         )
 
-    def next_replica_candidates(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
-        """Return the best candidates for a partition's next replica, given its replicas on `kept`.
+    def next_replica_candidates(self, replica_nodes: Sequence[NodeId]) -> Sequence[NodeId]:
+        """Return the best candidates for a partition's next replica, given its replicas on `replica_nodes`.
 
-        Candidates are on other hosts than `kept`. The best have the lowest fallback tier, then the rack
+        Candidates are on other hosts than `replica_nodes`. The best have the lowest fallback tier, then the rack
         with the fewest of the partition's replicas, and then the smallest `distance_over_limit`.
         """
-        key = tuple(sorted(kept))
+        key = tuple(sorted(replica_nodes))
         if key not in self._replica_candidates_cache:
             self._replica_candidates_cache[key] = self._find_replica_candidates(key)
         return self._replica_candidates_cache[key]
 
     def complete_replica_set(
-        self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
+        self,
+        first_node: NodeId,
+        replica_count: int,
+        rank: Callable[[NodeId], tuple[float | str, ...]],
     ) -> list[NodeId]:
-        """Choose `count` replica nodes for a partition, beginning with the node `first`.
+        """Choose `replica_count` replica nodes for a partition, beginning with `first_node`.
 
         Each further node is the one of `next_replica_candidates` with the lowest `rank`. The result is shorter if
         there are not enough suitable nodes.
         """
-        nodes = [first]
-        while len(nodes) < count and (choices := self.next_replica_candidates(nodes)):
-            nodes.append(min(choices, key=rank))
+        nodes = [first_node]
+        while len(nodes) < replica_count and (candidates := self.next_replica_candidates(nodes)):
+            nodes.append(min(candidates, key=rank))
         return nodes
 
-    def _find_replica_candidates(self, kept: Sequence[NodeId]) -> list[NodeId]:
-        racks = [self._rack_by_node.get(node_id, "") for node_id in kept]
-        hosts = [self.host_of(node_id) for node_id in kept]
+    def _find_replica_candidates(self, replica_nodes: Sequence[NodeId]) -> list[NodeId]:
+        racks = [self._rack_by_node.get(node_id, "") for node_id in replica_nodes]
+        hosts = [self.host_of(node_id) for node_id in replica_nodes]
 
         def is_free(node_id: NodeId) -> bool:
             return node_id in self._fallback_tier_by_node and self.host_of(node_id) not in hosts
@@ -134,32 +140,46 @@ class PlacementRing:
         ]
         if not costs:
             return []
-        lowest = min(costs)
+        lowest_cost = min(costs)
 
         def overreaches(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
             return {
-                node_id: self.distance_over_limit((*kept, node_id))
+                node_id: self.distance_over_limit((*replica_nodes, node_id))
                 for node_id in filter(is_free, nodes)
                 if (self._fallback_tier_by_node[node_id], racks.count(self._rack_by_node[node_id]))
-                == lowest
+                == lowest_cost
             }
 
         # Widen the search only until no node outside of it could be a better choice.
-        size = len(self._nodes_in_order)
+        ring_size = len(self._nodes_in_order)
         radius = REPLICA_DISTANCE_MAX
         centre = next(
-            (self._position_by_node[each] for each in kept if each in self._position_by_node), None
+            (
+                self._position_by_node[node_id]
+                for node_id in replica_nodes
+                if node_id in self._position_by_node
+            ),
+            None,
         )
-        while centre is not None and 2 * radius < size:
-            places = range(centre - radius, centre + radius + 1)
-            found = overreaches(self._nodes_in_order[place % size] for place in places)
-            if found and REPLICA_DISTANCE_MAX + min(found.values()) <= radius:
+        while centre is not None and 2 * radius < ring_size:
+            positions = range(centre - radius, centre + radius + 1)
+            overreach_by_node = overreaches(
+                self._nodes_in_order[position % ring_size] for position in positions
+            )
+            if (
+                overreach_by_node
+                and REPLICA_DISTANCE_MAX + min(overreach_by_node.values()) <= radius
+            ):
                 break
             radius *= 2
         else:
-            found = overreaches(self._nodes_in_order)
-        least = min(found.values())
-        return [node_id for node_id, overreach in found.items() if overreach == least]
+            overreach_by_node = overreaches(self._nodes_in_order)
+        min_overreach = min(overreach_by_node.values())
+        return [
+            node_id
+            for node_id, overreach in overreach_by_node.items()
+            if overreach == min_overreach
+        ]
 
 
 def _alternate_racks_and_hosts(nodes: Sequence[NodeLocation]) -> list[NodeLocation]:
@@ -170,11 +190,14 @@ def _alternate_racks_and_hosts(nodes: Sequence[NodeLocation]) -> list[NodeLocati
     return _interleave([_interleave(list(racks[name].values())) for name in sorted(racks)])
 
 
-def _interleave(lists: Sequence[Sequence[NodeLocation]]) -> list[NodeLocation]:
+def _interleave(node_lists: Sequence[Sequence[NodeLocation]]) -> list[NodeLocation]:
     """Merge the lists so that each is spread evenly over the result."""
-    spaced = [
-        ((index + (number + 0.5) / len(lists)) / len(nodes), node)
-        for number, nodes in enumerate(lists)
+    positioned_nodes = [
+        ((index + (list_index + 0.5) / len(node_lists)) / len(nodes), node)
+        for list_index, nodes in enumerate(node_lists)
         for index, node in enumerate(nodes)
     ]
-    return [node for _, node in sorted(spaced, key=lambda pair: pair[0])]
+    return [
+        node
+        for _, node in sorted(positioned_nodes, key=lambda position_and_node: position_and_node[0])
+    ]

@@ -132,8 +132,12 @@ class Partition:
     @property
     def lost_leaving_replicas(self) -> tuple[Replica, ...]:
         """The old replicas whose data was lost, and that new ones on the same nodes are replacing."""
-        places = [(each.node_id, each.directory_id) for each in self.replicas]
-        return tuple(each for each in self.leaving if (each.node_id, each.directory_id) in places)
+        replica_locations = [(replica.node_id, replica.directory_id) for replica in self.replicas]
+        return tuple(
+            replica
+            for replica in self.leaving
+            if (replica.node_id, replica.directory_id) in replica_locations
+        )
 
     def membership(self) -> Membership:
         """Return the desired membership of the partition's Raft group."""
@@ -149,9 +153,9 @@ class Partition:
         """
         if self.is_initial_member(replica):
             return interned(Membership(tuple(sorted(self.initial_members))))
-        every = (*self.replicas, *self.leaving)
-        others = tuple(sorted(other for other in every if other != replica))
-        return Membership(others, learners=(replica,)) if others else None
+        all_replicas = (*self.replicas, *self.leaving)
+        other_replicas = tuple(sorted(member for member in all_replicas if member != replica))
+        return Membership(other_replicas, learners=(replica,)) if other_replicas else None
 
     @property
     def initial_members(self) -> tuple[Replica, ...]:
@@ -161,12 +165,12 @@ class Partition:
         """
         if not self.never_settled:
             return ()
-        first = min(self.placed_offsets)
-        every = (*self.replicas, *self.leaving)
+        creation_offset = min(self.placed_offsets)
+        all_replicas = (*self.replicas, *self.leaving)
         return tuple(
             replica
-            for replica, placed in zip(every, self.placed_offsets, strict=True)
-            if placed == first
+            for replica, placement_offset in zip(all_replicas, self.placed_offsets, strict=True)
+            if placement_offset == creation_offset
         )
 
     def is_initial_member(self, replica: Replica) -> bool:
@@ -175,8 +179,8 @@ class Partition:
 
     def metadata_offset_of_placement(self, replica: Replica) -> Position:
         """Return the offset of the metadata record that assigned this replica to its node."""
-        every = (*self.replicas, *self.leaving)
-        return self.placed_offsets[every.index(replica)]
+        all_replicas = (*self.replicas, *self.leaving)
+        return self.placed_offsets[all_replicas.index(replica)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,9 +275,9 @@ class MetadataState:
         """The newest cluster version that all registered nodes support."""
         return min((node.supported_version for node in self.nodes.values()), default=FIRST_VERSION)
 
-    def dead_nodes(self, live: Collection[NodeId]) -> tuple[NodeId, ...]:
-        """Return the registered nodes that are not in `live`, in ascending order."""
-        return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live)
+    def dead_nodes(self, live_nodes: Collection[NodeId]) -> tuple[NodeId, ...]:
+        """Return the registered nodes that are not in `live_nodes`, in ascending order."""
+        return tuple(node_id for node_id in sorted(self.nodes) if node_id not in live_nodes)
 
     def partitions_on_nodes(self, *node_ids: NodeId) -> list[Partition]:
         """Return the partitions with a replica on any of the nodes, even one that is being moved away."""
@@ -305,23 +309,25 @@ def initial_state(bootstrap_record: BootstrapRecord) -> MetadataState:
 
 
 def adjust_node_loads(
-    before: Mapping[NodeId, NodeLoad], partitions: Iterable[Partition], sign: int = 1
+    old_loads: Mapping[NodeId, NodeLoad], partitions: Iterable[Partition], sign: int = 1
 ) -> dict[NodeId, NodeLoad]:
     """Return each node's replica and leader counts, updated for added or removed partitions.
 
-    `sign` is 1 to add the partitions to the counts in `before`, and -1 to subtract them.
+    `sign` is 1 to add the partitions to the counts in `old_loads`, and -1 to subtract them.
     """
-    replicas: dict[NodeId, int] = {}
-    leaders: dict[NodeId, int] = {}
+    replica_deltas: dict[NodeId, int] = {}
+    leader_deltas: dict[NodeId, int] = {}
     for partition in partitions:
         leader = partition.preferred_leader
-        leaders[leader] = leaders.get(leader, 0) + sign
+        leader_deltas[leader] = leader_deltas.get(leader, 0) + sign
         for replica in partition.replicas:
-            replicas[replica.node_id] = replicas.get(replica.node_id, 0) + sign
-    after = dict(before)
-    for node_id, change in replicas.items():
-        load = after.get(node_id, NodeLoad(0, 0))
-        after[node_id] = NodeLoad(load.replicas + change, load.leaders + leaders.get(node_id, 0))
-        if after[node_id].replicas == 0:
-            del after[node_id]
-    return after
+            replica_deltas[replica.node_id] = replica_deltas.get(replica.node_id, 0) + sign
+    new_loads = dict(old_loads)
+    for node_id, replica_delta in replica_deltas.items():
+        load = new_loads.get(node_id, NodeLoad(0, 0))
+        new_loads[node_id] = NodeLoad(
+            load.replicas + replica_delta, load.leaders + leader_deltas.get(node_id, 0)
+        )
+        if new_loads[node_id].replicas == 0:
+            del new_loads[node_id]
+    return new_loads

@@ -15,13 +15,13 @@ from streamlog.cluster.v1 import metadata_pb2 as pb
 
 def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
     """Convert a protobuf message to a `Topic`. Its `config` omits settings unknown to this release."""
-    overrides = tuple((each.key, each.value) for each in message.overrides)
+    overrides = tuple((override.key, override.value) for override in message.overrides)
     return Topic(
         message.topic_id,
         message.name,
         tuple(
-            partition_from_proto(message.topic_id, number, each)
-            for number, each in enumerate(message.partitions)
+            partition_from_proto(message.topic_id, number, partition)
+            for number, partition in enumerate(message.partitions)
         ),
         topic_config_from_overrides(overrides),
         overrides,
@@ -29,8 +29,8 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
         message.request_id,
         message.creator,
         tuple(
-            CreatedPartitions(each.user, each.partition_count)
-            for each in message.created_partitions
+            CreatedPartitions(creator_count.user, creator_count.partition_count)
+            for creator_count in message.created_partitions
         ),
         message.slot_bits,
     )

@@ -79,15 +79,15 @@ def create_topic(state: MetadataState, command: CreateTopic) -> CommandDecision[
     The response is the new topic.
     """
     check_topic_name(command.name)
-    present = state.topics_by_name.get(command.name)
-    if present is not None:
-        if command.request_id != 0 and present.request_id == command.request_id:
-            return CommandDecision((), present)
+    existing_topic = state.topics_by_name.get(command.name)
+    if existing_topic is not None:
+        if command.request_id != 0 and existing_topic.request_id == command.request_id:
+            return CommandDecision((), existing_topic)
         _refuse_retry_for_deleted_topic(state, command.name, command.request_id)
         raise StreamlogError(
             Reason.TOPIC_EXISTS,
             f"topic {command.name!r} exists",
-            {"topic": command.name, "topic_id": str(present.topic_id)},
+            {"topic": command.name, "topic_id": str(existing_topic.topic_id)},
         )
     _refuse_retry_for_deleted_topic(state, command.name, command.request_id)
     check_partition_count(command.partition_count, 0)
@@ -95,10 +95,10 @@ def create_topic(state: MetadataState, command: CreateTopic) -> CommandDecision[
         _check_room_for_topic(state, command.user)
         _check_room_for_partitions(state, command.user, command.partition_count, 0)
     _check_enough_nodes(state, command.replication_factor, command.avoided_nodes)
-    wanted = command.overrides
-    if RESTORE_ID in wanted and state.cluster_version >= VERSION_WITH_TOPIC_PURPOSES:
-        wanted = with_inferred_purpose(command.name, wanted)
-    overrides, _ = apply_override_changes((), wanted, (), state.cluster_version)
+    requested_overrides = command.overrides
+    if RESTORE_ID in requested_overrides and state.cluster_version >= VERSION_WITH_TOPIC_PURPOSES:
+        requested_overrides = with_inferred_purpose(command.name, requested_overrides)
+    overrides, _ = apply_override_changes((), requested_overrides, (), state.cluster_version)
     record = TopicCreated(
         state.next_topic_id,
         command.name,
@@ -122,19 +122,19 @@ def alter_topic(state: MetadataState, command: AlterTopic) -> CommandDecision[Re
     topic = find_topic(state, command.name, command.request_id)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
-    wanted = (
+    requested_overrides = (
         topic.config.increasing_overrides(command.overrides)
         if command.only_raise
         else command.overrides
     )
     overrides, config = apply_override_changes(
-        topic.overrides, wanted, command.unset, state.cluster_version
+        topic.overrides, requested_overrides, command.unset, state.cluster_version
     )
-    altered = replace(topic, overrides=overrides, config=config)
+    altered_topic = replace(topic, overrides=overrides, config=config)
     if command.validate_only or overrides == topic.overrides:
-        return CommandDecision((), altered)
+        return CommandDecision((), altered_topic)
     return CommandDecision(
-        (TopicConfigured(topic.topic_id, overrides, command.request_id),), altered
+        (TopicConfigured(topic.topic_id, overrides, command.request_id),), altered_topic
     )
 
 
@@ -146,17 +146,17 @@ def add_partitions(state: MetadataState, command: AddPartitions) -> CommandDecis
     topic = find_topic(state, command.name, command.request_id)
     if was_request_executed(state, command.request_id):
         return CommandDecision((), topic)
-    present = len(topic.partitions)
-    check_partition_count(command.partition_count, present)
-    _check_room_for_partitions(state, command.user, command.partition_count, present)
+    current_count = len(topic.partitions)
+    check_partition_count(command.partition_count, current_count)
+    _check_room_for_partitions(state, command.user, command.partition_count, current_count)
     replication_factor = len(topic.partitions[0].replicas)
     _check_enough_nodes(state, replication_factor, command.avoided_nodes)
-    placed = _place_new_partitions(state, topic, replication_factor, command)
-    grown = topic_with_added_partitions(topic, placed, _UNKNOWN_OFFSET, command.user)
+    placements = _place_new_partitions(state, topic, replication_factor, command)
+    grown_topic = topic_with_added_partitions(topic, placements, _UNKNOWN_OFFSET, command.user)
     if command.validate_only:
-        return CommandDecision((), grown)
-    record = PartitionsAdded(topic.topic_id, placed, command.request_id, command.user)
-    return CommandDecision((record,), grown)
+        return CommandDecision((), grown_topic)
+    record = PartitionsAdded(topic.topic_id, placements, command.request_id, command.user)
+    return CommandDecision((record,), grown_topic)
 
 
 def delete_topic(state: MetadataState, command: DeleteTopic) -> CommandDecision[Record]:
@@ -177,28 +177,55 @@ def _check_room_for_topic(state: MetadataState, user: str) -> None:
 
     `streamlog.model.shares` explains the reserve.
     """
-    if (used := len(state.topics)) < TOPICS_MAX:
+    if (topic_count := len(state.topics)) < TOPICS_MAX:
         return
-    held = sum(topic.creator == user for topic in state.topics.values()) if user else used
-    if not shares.available_to_user(TOPICS_MAX, used, held):
-        why = f"the cluster has {used} topics, and its limit is {TOPICS_MAX}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why + shares.describe_user_share(user, held))
+    user_topic_count = (
+        sum(topic.creator == user for topic in state.topics.values()) if user else topic_count
+    )
+    if not shares.available_to_user(TOPICS_MAX, topic_count, user_topic_count):
+        error_message = f"the cluster has {topic_count} topics, and its limit is {TOPICS_MAX}"
+        raise StreamlogError(
+            Reason.INVALID_REQUEST,
+            error_message + shares.describe_user_share(user, user_topic_count),
+        )
 
 
-def _check_room_for_partitions(state: MetadataState, user: str, wanted: int, present: int) -> None:
-    """Raise INVALID_PARTITION_COUNT unless the user may grow a topic to `wanted` partitions."""
-    more = wanted - present
-    used = state.partition_count
-    if used + more <= PARTITIONS_MAX:
+def _check_room_for_partitions(
+    state: MetadataState, user: str, requested_count: int, current_count: int
+) -> None:
+    """Raise INVALID_PARTITION_COUNT unless the user may grow a topic to `requested_count` partitions."""
+    added_count = requested_count - current_count
+    cluster_partition_count = state.partition_count
+    if cluster_partition_count + added_count <= PARTITIONS_MAX:
         return
-    created = (each for topic in state.topics.values() for each in topic.created_partitions)
-    held = sum(each.partition_count for each in created if each.user == user) if user else used
-    if more > (room := shares.available_to_user(PARTITIONS_MAX, used, held)):
+    creator_counts = (
+        creator_count
+        for topic in state.topics.values()
+        for creator_count in topic.created_partitions
+    )
+    user_partition_count = (
+        sum(
+            creator_count.partition_count
+            for creator_count in creator_counts
+            if creator_count.user == user
+        )
+        if user
+        else cluster_partition_count
+    )
+    if added_count > (
+        available_count := shares.available_to_user(
+            PARTITIONS_MAX, cluster_partition_count, user_partition_count
+        )
+    ):
         raise StreamlogError(
             Reason.INVALID_PARTITION_COUNT,
-            f"cannot add {more} partitions: the cluster has {used} of at most"
-            f" {PARTITIONS_MAX}{shares.describe_user_share(user, held)}",
-            {"value": str(wanted), "minimum": str(present + 1), "maximum": str(present + room)},
+            f"cannot add {added_count} partitions: the cluster has {cluster_partition_count} of at most"
+            f" {PARTITIONS_MAX}{shares.describe_user_share(user, user_partition_count)}",
+            {
+                "value": str(requested_count),
+                "minimum": str(current_count + 1),
+                "maximum": str(current_count + available_count),
+            },
         )
 
 
@@ -216,32 +243,34 @@ def _refuse_retry_for_deleted_topic(state: MetadataState, name: str, request_id:
 
 
 def _check_enough_nodes(
-    state: MetadataState, replication_factor: int, dead: Collection[NodeId]
+    state: MetadataState, replication_factor: int, dead_nodes: Collection[NodeId]
 ) -> None:
     """Raise INVALID_REPLICATION_FACTOR unless there are enough nodes for the replicas.
 
     Enough of them must also be alive for each partition to elect a leader.
     """
-    eligible = undrained_nodes(state)
-    hosts = host_count(eligible)
-    check_replication_factor(replication_factor, len(eligible), hosts)
-    live = host_count(node for node in eligible if node.node_id not in dead)
-    if is_majority(min(live, replication_factor), replication_factor):
+    eligible_nodes = undrained_nodes(state)
+    eligible_host_count = host_count(eligible_nodes)
+    check_replication_factor(replication_factor, len(eligible_nodes), eligible_host_count)
+    live_host_count = host_count(node for node in eligible_nodes if node.node_id not in dead_nodes)
+    if is_majority(min(live_host_count, replication_factor), replication_factor):
         return
-    highest = max(0, min(2 * live - 1, hosts))
-    unit = "hosts" if hosts < len(eligible) else "nodes"
-    fewer = ""
-    if highest:
-        fewer = f", or take {highest}" + (" or less" if highest > 1 else "")
+    max_replication_factor = max(0, min(2 * live_host_count - 1, eligible_host_count))
+    unit = "hosts" if eligible_host_count < len(eligible_nodes) else "nodes"
+    lower_factor_advice = ""
+    if max_replication_factor:
+        lower_factor_advice = f", or take {max_replication_factor}" + (
+            " or less" if max_replication_factor > 1 else ""
+        )
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
         f"replication factor {replication_factor} needs {replication_factor // 2 + 1} live {unit},"
-        f" a majority, and {live} of {hosts} live: bring nodes back{fewer}",
+        f" a majority, and {live_host_count} of {eligible_host_count} live: bring nodes back{lower_factor_advice}",
         {
             "value": str(replication_factor),
             "minimum": "1",
-            "maximum": str(highest),
-            "nodes": str(live),
+            "maximum": str(max_replication_factor),
+            "nodes": str(live_host_count),
         },
     )
 
@@ -257,54 +286,56 @@ def _place_new_partitions(
     Nodes in maintenance, and after them nodes that appear dead, get replicas only if the others do
     not suffice.
     """
-    numbers = range(len(topic.partitions) if topic else 0, command.partition_count)
-    dead = command.avoided_nodes
+    partition_numbers = range(len(topic.partitions) if topic else 0, command.partition_count)
+    dead_nodes = command.avoided_nodes
     # Equal replicas in different partitions share one object.
-    made: dict[tuple[int, NodeId], Replica] = {}
-    placed: list[Placed] = []
+    replica_cache: dict[tuple[int, NodeId], Replica] = {}
+    placements: list[Placed] = []
     if command.assignments:
-        eligible = [each.node_id for each in nodes_in_service(state, dead)]
-        chosen_nodes = _validate_assignments(
-            command.assignments, numbers, replication_factor, eligible
+        eligible_nodes = [node.node_id for node in nodes_in_service(state, dead_nodes)]
+        nodes_per_partition = _validate_assignments(
+            command.assignments, partition_numbers, replication_factor, eligible_nodes
         )
-        for each in command.assignments:
+        for assignment in command.assignments:
             check_distinct_hosts(
-                state, f"the replicas of partition {each.partition}", each.node_ids
+                state, f"the replicas of partition {assignment.partition}", assignment.node_ids
             )
     else:
-        chosen_nodes = place_partitions(
-            len(numbers), replication_factor, placement_candidates(state, topic, dead)
+        nodes_per_partition = place_partitions(
+            len(partition_numbers),
+            replication_factor,
+            placement_candidates(state, topic, dead_nodes),
         )
-    for index, chosen in enumerate(chosen_nodes):
+    for index, replica_nodes in enumerate(nodes_per_partition):
         replicas: list[Replica] = []
-        for position, node_id in enumerate(chosen, start=1):
+        for position, node_id in enumerate(replica_nodes, start=1):
             key = (position, node_id)
-            if key not in made:
+            if key not in replica_cache:
                 directory_id = state.nodes[node_id].directory_id
-                made[key] = Replica(ReplicaId(position), node_id, directory_id)
-            replicas.append(made[key])
-        placed.append(Placed(GroupId(state.next_group_id + index), tuple(replicas)))
-    return tuple(placed)
+                replica_cache[key] = Replica(ReplicaId(position), node_id, directory_id)
+            replicas.append(replica_cache[key])
+        placements.append(Placed(GroupId(state.next_group_id + index), tuple(replicas)))
+    return tuple(placements)
 
 
 def _validate_assignments(
     assignments: Sequence[Assignment],
-    numbers: range,
+    partition_numbers: range,
     replication_factor: int,
-    eligible: list[NodeId],
+    eligible_nodes: list[NodeId],
 ) -> Sequence[tuple[NodeId, ...]]:
     """Validate the manual assignments of new partitions, and return the nodes of each partition."""
-    if [each.partition for each in assignments] != list(numbers):
+    if [assignment.partition for assignment in assignments] != list(partition_numbers):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"assignments must name each of the partitions {numbers[0]} to {numbers[-1]}, in order",
+            f"assignments must name each of the partitions {partition_numbers[0]} to {partition_numbers[-1]}, in order",
         )
-    for each in assignments:
-        nodes = each.node_ids
-        if not len(nodes) == len(set(nodes).intersection(eligible)) == replication_factor:
+    for assignment in assignments:
+        nodes = assignment.node_ids
+        if not len(nodes) == len(set(nodes).intersection(eligible_nodes)) == replication_factor:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"partition {each.partition} is assigned to {list(nodes[:20])}; it needs"
-                f" {replication_factor} different nodes of those that are alive and in service: {eligible}",
+                f"partition {assignment.partition} is assigned to {list(nodes[:20])}; it needs"
+                f" {replication_factor} different nodes of those that are alive and in service: {eligible_nodes}",
             )
-    return [each.node_ids for each in assignments]
+    return [assignment.node_ids for assignment in assignments]

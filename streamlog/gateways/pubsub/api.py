@@ -39,14 +39,16 @@ def invalid_argument(message: str) -> PubSubError:
 
 def unsupported_error(feature: str) -> PubSubError:
     """Return the error for a feature of Pub/Sub that the gateway does not have."""
-    why = f"The Pub/Sub gateway of streamlog does not support {feature}."
-    return PubSubError(StatusCode.UNIMPLEMENTED, why)
+    error_message = f"The Pub/Sub gateway of streamlog does not support {feature}."
+    return PubSubError(StatusCode.UNIMPLEMENTED, error_message)
 
 
-def require_in_range(name: str, value: int, least: int, most: int) -> int:
+def require_in_range(name: str, value: int, minimum: int, maximum: int) -> int:
     """Return the value, or raise PubSubError if it is outside the inclusive bounds."""
-    if not least <= value <= most:
-        raise invalid_argument(f"{name} is {value:,}, but it must be from {least:,} to {most:,}.")
+    if not minimum <= value <= maximum:
+        raise invalid_argument(
+            f"{name} is {value:,}, but it must be from {minimum:,} to {maximum:,}."
+        )
     return value
 
 
@@ -57,17 +59,19 @@ def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
     return int(duration.ToMilliseconds())
 
 
-def check_supported(resource: Proto, supported: Collection[str]) -> None:
-    """Raise PubSubError if a topic or subscription sets a field that is not in `supported`.
+def check_supported(resource: Proto, supported_fields: Collection[str]) -> None:
+    """Raise PubSubError if a topic or subscription sets a field that is not in `supported_fields`.
 
     An empty protobuf message counts as unset, because some clients send one for an unset field.
     """
     kind = resource.DESCRIPTOR.name
     for field, value in resource.ListFields():
-        if field.name not in supported and (not hasattr(value, "ByteSize") or value.ByteSize()):
+        if field.name not in supported_fields and (
+            not hasattr(value, "ByteSize") or value.ByteSize()
+        ):
             raise unsupported_error(f"{kind}.{field.name}")
-    if unknown := UnknownFieldSet(resource):
-        raise unsupported_error(f"field number {unknown[0].field_number} of {kind}")
+    if unknown_fields := UnknownFieldSet(resource):
+        raise unsupported_error(f"field number {unknown_fields[0].field_number} of {kind}")
 
 
 def paginate_names(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
@@ -75,11 +79,13 @@ def paginate_names(names: Iterable[str], request: Proto) -> tuple[list[str], str
 
     A token is the last name of its page, so it is valid at every gateway and after any change.
     """
-    size = require_in_range("page_size", request.page_size, 0, 2**31 - 1)
-    size = min(size or PAGE_SIZE_MAX, PAGE_SIZE_MAX)
+    page_size = require_in_range("page_size", request.page_size, 0, 2**31 - 1)
+    page_size = min(page_size or PAGE_SIZE_MAX, PAGE_SIZE_MAX)
     if (token := request.page_token) and not token.startswith("projects/"):
         raise invalid_argument(
             f"The page_token {token[:100]!r} is not the next_page_token of a response."
         )
-    rest = sorted(name for name in names if name > token)
-    return rest[:size], rest[size - 1] if len(rest) > size else ""
+    remaining_names = sorted(name for name in names if name > token)
+    return remaining_names[:page_size], remaining_names[page_size - 1] if len(
+        remaining_names
+    ) > page_size else ""

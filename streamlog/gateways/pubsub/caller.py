@@ -39,8 +39,8 @@ class UserBudget:
     def borrow(self, amount: int) -> AbstractContextManager[None]:
         """Return a context manager that holds `amount` of the limit, or raise PubSubError."""
         if not self._shared_limit.may_take(self._user, amount):
-            why = f"The gateway allows {self._shared_limit.limit:,} {self._unit} at a time. Try again."
-            raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, why)
+            error_message = f"The gateway allows {self._shared_limit.limit:,} {self._unit} at a time. Try again."
+            raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, error_message)
         return self._shared_limit.holding(self._user, amount)
 
 
@@ -79,13 +79,13 @@ class PubSubCaller:
         """
         cache = self._subscription_cache
         now_s = time.monotonic()
-        until_s, found = cache.get(queue, (0.0, None))
-        if now_s >= until_s:
-            found = subscription_of(await self.admin.describe_queue(queue), self.names)
+        expires_at_s, subscription = cache.get(queue, (0.0, None))
+        if now_s >= expires_at_s:
+            subscription = subscription_of(await self.admin.describe_queue(queue), self.names)
             if len(cache) >= CACHED_SUBSCRIPTIONS_MAX:
                 cache.clear()
-            cache[queue] = now_s + CACHE_S, found
-        return found
+            cache[queue] = now_s + CACHE_S, subscription
+        return subscription
 
     def clear_subscription_cache(self) -> None:
         """Clear the cache by replacing it, so that a lookup in progress cannot add a stale entry."""

@@ -110,17 +110,21 @@ def queue_labels_of(
         values = MessageToDict(subscription, preserving_proto_field_name=True)
     except (ValueError, Error) as error:
         raise invalid_argument(f"The subscription is invalid: {error}") from None
-    labels = {f"pubsub.{each}": values.get(each) for each in _FIELDS_IN_LABELS if each in fields}
-    kept = {label: json.dumps(value) for label, value in labels.items() if value is not None}
-    return kept, [label for label in labels if label not in kept]
+    labels = {
+        f"pubsub.{field}": values.get(field) for field in _FIELDS_IN_LABELS if field in fields
+    }
+    labels_to_set = {
+        label: json.dumps(value) for label, value in labels.items() if value is not None
+    }
+    return labels_to_set, [label for label in labels if label not in labels_to_set]
 
 
 def subscription_of(queue: QueueDescription, names: PubSubNames) -> Proto:
     """Convert a queue's description to a Pub/Sub subscription, even if Pub/Sub did not create it."""
-    known = {key: value for key, value in queue.settings.items() if key in QUEUE_SETTINGS}
-    config = QueueConfig.from_overrides(known)
+    known_settings = {key: value for key, value in queue.settings.items() if key in QUEUE_SETTINGS}
+    config = QueueConfig.from_overrides(known_settings)
     topic = names.to_resource_name("topics", queue.bindings[0].topic)
-    found = pb.Subscription(
+    subscription = pb.Subscription(
         name=names.to_resource_name("subscriptions", queue.name),
         topic="_deleted-topic_" if TOPIC_DELETED_LABEL in queue.labels else topic,
         push_config={},
@@ -129,15 +133,15 @@ def subscription_of(queue: QueueDescription, names: PubSubNames) -> Proto:
         state="ACTIVE",
     )
     if config.dead_letter_topic:
-        found.dead_letter_policy.dead_letter_topic = names.to_resource_name(
+        subscription.dead_letter_policy.dead_letter_topic = names.to_resource_name(
             "topics", config.dead_letter_topic
         )
-        found.dead_letter_policy.max_delivery_attempts = max(0, config.max_deliveries)
+        subscription.dead_letter_policy.max_delivery_attempts = max(0, config.max_deliveries)
     if config.backoff_ms or config.backoff_max_ms:
-        found.retry_policy.minimum_backoff.FromMilliseconds(config.backoff_ms)
-        found.retry_policy.maximum_backoff.FromMilliseconds(config.backoff_max_ms)
+        subscription.retry_policy.minimum_backoff.FromMilliseconds(config.backoff_ms)
+        subscription.retry_policy.maximum_backoff.FromMilliseconds(config.backoff_max_ms)
     for field in _FIELDS_IN_LABELS:
         # An operator can write anything into a label, which must not break the listings.
         with suppress(KeyError, ValueError, RecursionError, Error):
-            ParseDict({field: json.loads(queue.labels[f"pubsub.{field}"])}, found)
-    return found
+            ParseDict({field: json.loads(queue.labels[f"pubsub.{field}"])}, subscription)
+    return subscription

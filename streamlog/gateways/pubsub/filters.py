@@ -54,8 +54,10 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
         raise ValueError(f"The filter has {size:,} bytes. At most {FILTER_BYTES_MAX} are allowed.")
     if not text.strip():
         return [Binding(topic)]
-    found = (_branch_to_bindings(topic, each) for each in _FilterParser(text).parse())
-    bindings = list(dict.fromkeys(chain.from_iterable(found)))
+    bindings_per_branch = (
+        _branch_to_bindings(topic, branch) for branch in _FilterParser(text).parse()
+    )
+    bindings = list(dict.fromkeys(chain.from_iterable(bindings_per_branch)))
     if len(bindings) > ALTERNATIVES_MAX:
         raise ValueError(
             f"The filter has {len(bindings)} alternatives when it is multiplied out. At most"
@@ -71,29 +73,44 @@ def _branch_to_bindings(topic: str, alternative: _FilterBranch) -> Iterator[Bind
     combination from the other groups gets a binding of its own.
     """
     choices = sorted(alternative.choices, key=len)
-    widest = choices.pop() if choices and len(choices[-1]) > 1 else ()
-    for chosen in product(*choices):
-        yield Binding(topic, all_of=chosen, any_of=widest, none_of=alternative.excluded)
+    largest_choice = choices.pop() if choices and len(choices[-1]) > 1 else ()
+    for chosen_conditions in product(*choices):
+        yield Binding(
+            topic, all_of=chosen_conditions, any_of=largest_choice, none_of=alternative.excluded
+        )
 
 
-def _combine_with_and(left: list[_FilterBranch], right: list[_FilterBranch]) -> list[_FilterBranch]:
-    pairs = product(left, right)
-    return [_FilterBranch(a.choices + b.choices, a.excluded + b.excluded) for a, b in pairs]
+def _combine_with_and(
+    left_branches: list[_FilterBranch], right_branches: list[_FilterBranch]
+) -> list[_FilterBranch]:
+    branch_pairs = product(left_branches, right_branches)
+    return [
+        _FilterBranch(
+            left_branch.choices + right_branch.choices, left_branch.excluded + right_branch.excluded
+        )
+        for left_branch, right_branch in branch_pairs
+    ]
 
 
-def _combine_with_or(left: list[_FilterBranch], right: list[_FilterBranch]) -> list[_FilterBranch]:
-    """Return the OR branches of the filter `left OR right`.
+def _combine_with_or(
+    left_branches: list[_FilterBranch], right_branches: list[_FilterBranch]
+) -> list[_FilterBranch]:
+    """Return the OR branches of the filter `left_branches OR right_branches`.
 
     Branches that are only a list of conditions joined by OR are merged into one, which saves bindings.
     """
-    merged: tuple[HeaderCondition, ...] = ()
-    others = []
-    for each in left + right:
-        if len(each.choices) == 1 and not each.excluded:
-            merged += each.choices[0]
+    merged_conditions: tuple[HeaderCondition, ...] = ()
+    other_branches = []
+    for branch in left_branches + right_branches:
+        if len(branch.choices) == 1 and not branch.excluded:
+            merged_conditions += branch.choices[0]
         else:
-            others.append(each)
-    return [_FilterBranch((merged,)), *others] if merged else others
+            other_branches.append(branch)
+    return (
+        [_FilterBranch((merged_conditions,)), *other_branches]
+        if merged_conditions
+        else other_branches
+    )
 
 
 class _FilterParser:
@@ -107,30 +124,34 @@ class _FilterParser:
         self._remaining_text = text.lstrip()
 
     def parse(self) -> list[_FilterBranch]:
-        found = self._parse_filter(negated=False)
+        branches = self._parse_filter(negated=False)
         if self._remaining_text:
             raise self._syntax_error("Expected AND or OR in capitals, or the end of the filter.")
-        return found
+        return branches
 
     def _parse_filter(self, *, negated: bool) -> list[_FilterBranch]:
-        found = self._parse_term(negated=negated)
-        operator, other = ("AND", "OR") if self._is_next("AND") else ("OR", "AND")
-        join = _combine_with_and if (operator == "AND") != negated else _combine_with_or
+        branches = self._parse_term(negated=negated)
+        operator, other_operator = ("AND", "OR") if self._is_next("AND") else ("OR", "AND")
+        combine = _combine_with_and if (operator == "AND") != negated else _combine_with_or
         while self._accept(operator):
-            found = join(found, self._parse_term(negated=negated))
-        if self._is_next(other):
+            branches = combine(branches, self._parse_term(negated=negated))
+        if self._is_next(other_operator):
             raise self._syntax_error("Use parentheses to combine AND with OR.")
-        return found
+        return branches
 
     def _parse_term(self, *, negated: bool) -> list[_FilterBranch]:
         while self._accept("NOT") or self._accept("-"):
             negated = not negated
         if self._accept("("):
-            found = self._parse_filter(negated=negated)
+            branches = self._parse_filter(negated=negated)
             self._expect(")", "AND or OR in capitals, or a closing parenthesis")
-            return found
-        test, must_hold = self._parse_condition()
-        return [_FilterBranch(((test,),)) if must_hold != negated else _FilterBranch((), (test,))]
+            return branches
+        condition, must_hold = self._parse_condition()
+        return [
+            _FilterBranch(((condition,),))
+            if must_hold != negated
+            else _FilterBranch((), (condition,))
+        ]
 
     def _parse_condition(self) -> tuple[HeaderCondition, bool]:
         """Parse a condition on one attribute. Return it, with False if it is negated, as by `!=`."""
@@ -191,15 +212,15 @@ class _FilterParser:
             self._skip(token)
         return is_next
 
-    def _expect(self, token: str, expected: str) -> None:
+    def _expect(self, token: str, token_description: str) -> None:
         if not self._accept(token):
-            raise self._syntax_error(f"Expected {expected}.")
+            raise self._syntax_error(f"Expected {token_description}.")
 
     def _skip(self, token: str) -> None:
         self._remaining_text = self._remaining_text.removeprefix(token).lstrip()
 
     def _syntax_error(self, advice: str) -> ValueError:
-        place = f"character {self._filter_length - len(self._remaining_text) + 1} ({self._remaining_text[:20]!r})"
+        location = f"character {self._filter_length - len(self._remaining_text) + 1} ({self._remaining_text[:20]!r})"
         return ValueError(
-            f"The filter is invalid at {place if self._remaining_text else 'its end'}. {advice}"
+            f"The filter is invalid at {location if self._remaining_text else 'its end'}. {advice}"
         )

@@ -39,8 +39,8 @@ class PullWindow:
 
     def remove(self, receipts: Iterable[bytes]) -> None:
         """Stop counting these messages. The receipts of other streams are ignored."""
-        for each in self._outstanding_sizes.keys() & receipts:
-            self._bytes_left += self._outstanding_sizes.pop(each)
+        for receipt in self._outstanding_sizes.keys() & receipts:
+            self._bytes_left += self._outstanding_sizes.pop(receipt)
             self._room_freed.set()
 
     async def wait_for_room(
@@ -53,12 +53,14 @@ class PullWindow:
         loop = asyncio.get_running_loop()
         while len(self._outstanding_sizes) >= self._messages_max or self._bytes_left <= 0:
             if loop.time() >= self._next_lease_check_at_s:
-                found = {
+                ended_receipts = {
                     *await find_ended_leases(list(self._outstanding_sizes))
                 } & self._outstanding_sizes.keys()
-                self.remove(found)
+                self.remove(ended_receipts)
                 self._lease_check_interval_s = (
-                    CHECK_S_MIN if found else min(2 * self._lease_check_interval_s, CHECK_S_MAX)
+                    CHECK_S_MIN
+                    if ended_receipts
+                    else min(2 * self._lease_check_interval_s, CHECK_S_MAX)
                 )
                 self._next_lease_check_at_s = loop.time() + self._lease_check_interval_s
                 continue

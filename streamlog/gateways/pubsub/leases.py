@@ -37,42 +37,56 @@ async def pull(caller: PubSubCaller, request: Proto, time_left_s: float | None) 
     If none arrive, an empty response is sent before the call's deadline.
     """
     queue = caller.queue_name_of(request.subscription)
-    count = require_in_range("max_messages", request.max_messages, 1, 2**31 - 1)
+    max_message_count = require_in_range("max_messages", request.max_messages, 1, 2**31 - 1)
     wait_s = PULL_WAIT_S if time_left_s is None else min(PULL_WAIT_S, time_left_s / 2)
     with caller.pull_budget.borrow(1):
         lease_s = (await caller.cached_subscription(queue)).ack_deadline_seconds
-        found = await lease_messages(caller, queue, count, 0, lease_s)
-        if not (found or request.return_immediately):
-            found = await lease_messages(caller, queue, count, wait_s, lease_s)
-    return pb.PullResponse(received_messages=found.values())
+        messages_by_receipt = await lease_messages(caller, queue, max_message_count, 0, lease_s)
+        if not (messages_by_receipt or request.return_immediately):
+            messages_by_receipt = await lease_messages(
+                caller, queue, max_message_count, wait_s, lease_s
+            )
+    return pb.PullResponse(received_messages=messages_by_receipt.values())
 
 
 async def lease_messages(
-    caller: PubSubCaller, queue: str, count: int, wait_s: float, lease_s: int
+    caller: PubSubCaller, queue: str, max_message_count: int, wait_s: float, lease_s: int
 ) -> dict[bytes, Proto]:
-    """Lease up to `count` messages from a queue, and return them as Pub/Sub messages, by receipt.
+    """Lease up to `max_message_count` messages from a queue, and return them as Pub/Sub messages, by receipt.
 
     Messages that are older than the subscription's retention are acknowledged instead of being returned.
     """
-    count = min(count, RECEIVE_MESSAGES_MAX)
-    found = dict[bytes, Proto]()
+    max_message_count = min(max_message_count, RECEIVE_MESSAGES_MAX)
+    messages_by_receipt = dict[bytes, Proto]()
     while True:
-        leased = await caller.receipts.receive(queue, count, int(wait_s * 1_000), lease_s * 1_000)
-        if not leased:
-            return found
+        leased_messages = await caller.receipts.receive(
+            queue, max_message_count, int(wait_s * 1_000), lease_s * 1_000
+        )
+        if not leased_messages:
+            return messages_by_receipt
         subscription = await caller.cached_subscription(queue)
-        kept_s = subscription.message_retention_duration.seconds
-        counts_attempts = subscription.HasField("dead_letter_policy")
-        for each in leased:
-            if kept_s <= 0 or each.record.timestamp_ms >= (time.time() - kept_s) * 1_000:
-                found[each.receipt] = pb.ReceivedMessage(
-                    ack_id=urlsafe_b64encode(each.receipt),
-                    message=record_to_message(each.record, caller.names),
-                    delivery_attempt=each.deliveries if counts_attempts else 0,
+        retention_s = subscription.message_retention_duration.seconds
+        should_count_attempts = subscription.HasField("dead_letter_policy")
+        for leased_message in leased_messages:
+            if (
+                retention_s <= 0
+                or leased_message.record.timestamp_ms >= (time.time() - retention_s) * 1_000
+            ):
+                messages_by_receipt[leased_message.receipt] = pb.ReceivedMessage(
+                    ack_id=urlsafe_b64encode(leased_message.receipt),
+                    message=record_to_message(leased_message.record, caller.names),
+                    delivery_attempt=leased_message.deliveries if should_count_attempts else 0,
                 )
-        await caller.receipts.ack(queue, [e.receipt for e in leased if e.receipt not in found])
-        if found:
-            return found
+        await caller.receipts.ack(
+            queue,
+            [
+                leased_message.receipt
+                for leased_message in leased_messages
+                if leased_message.receipt not in messages_by_receipt
+            ],
+        )
+        if messages_by_receipt:
+            return messages_by_receipt
         wait_s = 0
 
 
@@ -89,10 +103,10 @@ def check_ack_ids_and_deadlines(ack_ids: Sequence[str], deadlines_s: Sequence[in
     require_in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
     for seconds in deadlines_s:
         require_in_range("The ack deadline in seconds", seconds, 0, DEADLINE_S_MAX)
-    for each in ack_ids:
-        if not _ACK_ID.fullmatch(each):
+    for ack_id in ack_ids:
+        if not _ACK_ID.fullmatch(ack_id):
             raise invalid_argument(
-                f"The ack id {each[:100]!r} is not the ack_id of a received message."
+                f"The ack id {ack_id[:100]!r} is not the ack_id of a received message."
             )
 
 
@@ -104,20 +118,26 @@ async def settle(
     A `deadline_s` of None acknowledges them, 0 nacks them, and any other value is their new ack deadline.
     """
     ack_ids = list(dict.fromkeys(ack_ids))
-    failed = list[str]()
-    for first in range(0, len(ack_ids), SETTLE_RECEIPTS_MAX):
-        some = ack_ids[first : first + SETTLE_RECEIPTS_MAX]
-        receipts = [urlsafe_b64decode(each) for each in some]
+    failed_ack_ids = list[str]()
+    for chunk_start in range(0, len(ack_ids), SETTLE_RECEIPTS_MAX):
+        chunk_ack_ids = ack_ids[chunk_start : chunk_start + SETTLE_RECEIPTS_MAX]
+        receipts = [urlsafe_b64decode(ack_id) for ack_id in chunk_ack_ids]
         if deadline_s:
-            leases = [(each, deadline_s * 1_000) for each in receipts]
+            leases = [(receipt, deadline_s * 1_000) for receipt in receipts]
             outcomes = await caller.receipts.extend(queue, leases)
         else:
-            end = caller.receipts.ack if deadline_s is None else caller.receipts.nack
-            outcomes = await end(queue, receipts)
-            for window in (each for each, name in caller.windows.items() if name == queue):
+            end_leases = caller.receipts.ack if deadline_s is None else caller.receipts.nack
+            outcomes = await end_leases(queue, receipts)
+            for window in (
+                window for window, queue_name in caller.windows.items() if queue_name == queue
+            ):
                 window.remove(receipts)
-        failed += (each for each, outcome in zip(some, outcomes, strict=True) if outcome != "ok")
-    return failed
+        failed_ack_ids += (
+            ack_id
+            for ack_id, outcome in zip(chunk_ack_ids, outcomes, strict=True)
+            if outcome != "ok"
+        )
+    return failed_ack_ids
 
 
 async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int | None) -> Proto:
@@ -127,13 +147,17 @@ async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int 
     """
     queue = caller.queue_name_of(request.subscription)
     check_ack_ids_and_deadlines(request.ack_ids, [deadline_s or 0])
-    failed = await settle(caller, queue, request.ack_ids, deadline_s)
-    if not (failed and (await caller.cached_subscription(queue)).enable_exactly_once_delivery):
+    failed_ack_ids = await settle(caller, queue, request.ack_ids, deadline_s)
+    if not (
+        failed_ack_ids and (await caller.cached_subscription(queue)).enable_exactly_once_delivery
+    ):
         return Empty()
-    why = f"{len(failed)} of the ack ids have expired, or their messages are already acknowledged."
-    status = Status(code=INVALID_ARGUMENT, message=why)
-    if len(failed) <= NAMED_FAILURES_MAX:  # A partial list would report the others as successful.
+    error_message = f"{len(failed_ack_ids)} of the ack ids have expired, or their messages are already acknowledged."
+    status = Status(code=INVALID_ARGUMENT, message=error_message)
+    if (
+        len(failed_ack_ids) <= NAMED_FAILURES_MAX
+    ):  # A partial list would report the others as successful.
         info = ErrorInfo(reason="EXACTLY_ONCE_ACKID_FAILURE", domain="pubsub.googleapis.com")
-        info.metadata.update(dict.fromkeys(failed, "PERMANENT_FAILURE_INVALID_ACK_ID"))
+        info.metadata.update(dict.fromkeys(failed_ack_ids, "PERMANENT_FAILURE_INVALID_ACK_ID"))
         status.details.add().Pack(info)
-    raise PubSubError(StatusCode.INVALID_ARGUMENT, why, status.SerializeToString())
+    raise PubSubError(StatusCode.INVALID_ARGUMENT, error_message, status.SerializeToString())

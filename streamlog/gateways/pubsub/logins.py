@@ -72,17 +72,19 @@ class PubSubClients:
         except ClientError as error:
             if is_refused_login(error):
                 await self._refuse_login(context, message_without_grpc_prefix(error))
-            why = f"The gateway cannot check the login with the cluster: {message_without_grpc_prefix(error)}"
-            await context.abort(StatusCode.UNAVAILABLE, why)
+            error_message = f"The gateway cannot check the login with the cluster: {message_without_grpc_prefix(error)}"
+            await context.abort(StatusCode.UNAVAILABLE, error_message)
         if login.user == ANONYMOUS:  # Such a cluster would accept any token.
             await self._refuse_login(context, "the cluster does not have authentication turned on")
         return login
 
-    async def _refuse_login(self, context: _Context, why: str) -> NoReturn:
+    async def _refuse_login(self, context: _Context, reason: str) -> NoReturn:
         # The cluster's audit log has only the gateway's address.
         address = _address_of(context)
         self.log.warn("login_refused", source=address, address=address)  # noqa: G010 - not logging
-        await context.abort(StatusCode.UNAUTHENTICATED, f"The login failed: {why}. {_LOGIN_HINT}")
+        await context.abort(
+            StatusCode.UNAUTHENTICATED, f"The login failed: {reason}. {_LOGIN_HINT}"
+        )
 
 
 def _token_of(context: _Context) -> str:

@@ -38,7 +38,10 @@ def validated_record_headers(message: Proto) -> list[tuple[str, bytes]]:
         "The ordering key's size", len(message.ordering_key.encode()), 0, TEXT_BYTES_MAX
     )
     require_in_range("The number of attributes", len(message.attributes), 0, ATTRIBUTES_MAX)
-    _copy_trace_context(message.attributes, {b: a for a, b in _TRACE_ATTRIBUTE_NAMES.items()})
+    _copy_trace_context(
+        message.attributes,
+        {google_name: w3c_name for w3c_name, google_name in _TRACE_ATTRIBUTE_NAMES.items()},
+    )
     headers = sorted((name, value.encode()) for name, value in message.attributes.items())
     for name, value in headers:
         require_in_range(
@@ -60,15 +63,22 @@ def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
     origin = parse_dead_letter_origin(record.headers, queue) if queue else None
     if origin and (path := names.to_resource_name("subscriptions", queue)):
         _, project, _, subscription = path.split("/")
-        published = _message_published_at(origin.timestamp_ms).publish_time.ToDatetime()
-        source = {
+        publish_time = _message_published_at(origin.timestamp_ms).publish_time.ToDatetime()
+        source_attributes = {
             "DeliveryCount": str(origin.attempts),
             "Subscription": subscription,
             "SubscriptionProject": project,
-            "TopicPublishTime": published.isoformat(timespec="milliseconds") + "+00:00",
+            "TopicPublishTime": publish_time.isoformat(timespec="milliseconds") + "+00:00",
         }
-        attributes = {k: v for k, v in attributes.items() if not k.startswith(DLQ_HEADER_PREFIX)}
-        attributes |= {f"CloudPubSubDeadLetterSource{k}": v for k, v in source.items()}
+        attributes = {
+            name: value
+            for name, value in attributes.items()
+            if not name.startswith(DLQ_HEADER_PREFIX)
+        }
+        attributes |= {
+            f"CloudPubSubDeadLetterSource{suffix}": value
+            for suffix, value in source_attributes.items()
+        }
     _copy_trace_context(attributes, _TRACE_ATTRIBUTE_NAMES)
     return _message_published_at(
         record.timestamp_ms,
@@ -85,8 +95,8 @@ def _copy_trace_context(attributes: MutableMapping[str, str], names: Mapping[str
     Do nothing if one of those names exists already, or if the message would have too many attributes.
     """
     copies = {names[key.lower()]: attributes[key] for key in attributes if key.lower() in names}
-    fits = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
-    if fits and not any(key.lower() in names.values() for key in attributes):
+    has_room = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
+    if has_room and not any(key.lower() in names.values() for key in attributes):
         attributes.update(copies)
 
 

@@ -32,14 +32,14 @@ class PubSubNames:
 
         Google's stricter naming rules apply only with `is_new`, so that existing topics remain reachable.
         """
-        found = re.fullmatch(f"{_PROJECT}/{kind}/({_ID})", path[:1_000])
-        if not found or (is_new and not re.match("(?!goog)[A-Za-z]..", found[2])):
+        match = re.fullmatch(f"{_PROJECT}/{kind}/({_ID})", path[:1_000])
+        if not match or (is_new and not re.match("(?!goog)[A-Za-z]..", match[2])):
             raise invalid_argument(
                 f"The name {path[:300]!r} is invalid. Use projects/PROJECT/{kind}/ID, where ID has"
                 " at least 3 letters, digits or characters of -_.~+%, starts with a letter, and"
                 " does not start with 'goog'."
             )
-        project, name = found.groups()
+        project, name = match.groups()
         if project != self.project or re.search(r"^pubsub\.|[~+%]", name):
             name = f"pubsub.{_escape(project, '.:')}.{_escape(name, '~+%')}"
         if len(name) > _LENGTH_MAX[kind]:
@@ -49,22 +49,22 @@ class PubSubNames:
             )
         return name
 
-    def to_resource_name(self, kind: ResourceKind, stored: str) -> str:
+    def to_resource_name(self, kind: ResourceKind, stored_name: str) -> str:
         """Return the Pub/Sub resource name of a topic or queue, or "" if Pub/Sub cannot name it."""
         project = self.project
-        name = stored
-        if found := re.fullmatch(r"pubsub\.([^.]+)\.(.+)", stored):
-            project, name = map(_unescape, found.groups())
+        name = stored_name
+        if match := re.fullmatch(r"pubsub\.([^.]+)\.(.+)", stored_name):
+            project, name = map(_unescape, match.groups())
         path = f"projects/{project}/{kind}/{name}"
         try:
-            return path if self.to_cluster_name(kind, path) == stored else ""
+            return path if self.to_cluster_name(kind, path) == stored_name else ""
         except PubSubError:
             return ""
 
     def resource_names_in(
-        self, project: str, kind: ResourceKind, stored: Iterable[str]
+        self, project: str, kind: ResourceKind, stored_names: Iterable[str]
     ) -> list[str]:
-        """Return the Pub/Sub names of those topics or queues in `stored` that belong to a project.
+        """Return the Pub/Sub names of those topics or queues in `stored_names` that belong to a project.
 
         `project` has the form "projects/ID". Raises PubSubError if it is invalid.
         """
@@ -72,13 +72,15 @@ class PubSubNames:
             raise invalid_argument(
                 f"The project {project[:300]!r} is invalid. Use projects/PROJECT."
             )
-        paths = (self.to_resource_name(kind, each) for each in stored)
-        return [each for each in paths if each.startswith(f"{project}/")]
+        paths = (self.to_resource_name(kind, stored_name) for stored_name in stored_names)
+        return [path for path in paths if path.startswith(f"{project}/")]
 
 
-def _escape(text: str, special: str) -> str:
-    return re.sub(f"[{special}]|_(?=[0-9A-F]{{2}})", lambda found: f"_{ord(found[0]):02X}", text)
+def _escape(text: str, special_characters: str) -> str:
+    return re.sub(
+        f"[{special_characters}]|_(?=[0-9A-F]{{2}})", lambda match: f"_{ord(match[0]):02X}", text
+    )
 
 
 def _unescape(text: str) -> str:
-    return re.sub("_([0-9A-F]{2})", lambda found: chr(int(found[1], 16)), text)
+    return re.sub("_([0-9A-F]{2})", lambda match: chr(int(match[1], 16)), text)

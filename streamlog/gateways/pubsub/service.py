@@ -110,12 +110,15 @@ class _PubSubService(grpc.GenericRpcHandler):
         return await self._handle_unary(pb.PullRequest, method, request, context)
 
     async def _handle_streaming_pull(
-        self, received: AsyncIterator[bytes], context: _Context
+        self, raw_requests: AsyncIterator[bytes], context: _Context
     ) -> None:
-        requests = (_parse_request(pb.StreamingPullRequest, each) async for each in received)
+        requests = (
+            _parse_request(pb.StreamingPullRequest, raw_request)
+            async for raw_request in raw_requests
+        )
         async with self._use_caller(context) as caller:
-            if (first := await anext(requests, None)) is not None:
-                await StreamingPullCall(caller, first, context).run(requests)
+            if (first_request := await anext(requests, None)) is not None:
+                await StreamingPullCall(caller, first_request, context).run(requests)
 
     @asynccontextmanager
     async def _use_caller(self, context: _Context) -> AsyncIterator[PubSubCaller]:

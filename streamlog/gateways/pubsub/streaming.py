@@ -55,11 +55,11 @@ class StreamingPullCall:
             self._caller.windows[self._flow_control_window] = self._queue
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    delivering = tasks.create_task(self._deliver_messages())
+                    delivery_task = tasks.create_task(self._deliver_messages())
                     async for request in requests:
                         await self._handle_request(request)
                     async with self._write_lock:  # A call cannot end in the middle of a response.
-                        delivering.cancel()
+                        delivery_task.cancel()
             except ExceptionGroup as errors:
                 raise errors.exceptions[0] from None
             finally:
@@ -69,16 +69,16 @@ class StreamingPullCall:
         caller = self._caller
         queue = self._queue
         while True:
-            count = await self._flow_control_window.wait_for_room(
+            max_message_count = await self._flow_control_window.wait_for_room(
                 partial(caller.receipts.find_ended_leases, queue)
             )
-            if found := await leases.lease_messages(
-                caller, queue, count, leases.PULL_WAIT_S, self._lease_s
+            if messages_by_receipt := await leases.lease_messages(
+                caller, queue, max_message_count, leases.PULL_WAIT_S, self._lease_s
             ):
-                for receipt, each in found.items():
-                    self._flow_control_window.add(receipt, each.message.ByteSize())
+                for receipt, received_message in messages_by_receipt.items():
+                    self._flow_control_window.add(receipt, received_message.message.ByteSize())
                 await self._write_response(
-                    pb.StreamingPullResponse(received_messages=found.values())
+                    pb.StreamingPullResponse(received_messages=messages_by_receipt.values())
                 )
 
     async def _handle_request(self, request: Proto) -> None:
@@ -94,25 +94,33 @@ class StreamingPullCall:
             await self._write_response(pb.StreamingPullResponse())
 
     async def _settle(self, request: Proto) -> None:
-        acked = request.ack_ids
-        modified = request.modify_deadline_ack_ids
-        if len(modified) != len(request.modify_deadline_seconds):
+        acknowledged_ids = request.ack_ids
+        modified_ack_ids = request.modify_deadline_ack_ids
+        if len(modified_ack_ids) != len(request.modify_deadline_seconds):
             raise invalid_argument(
                 "Give one modify_deadline_seconds for each of modify_deadline_ack_ids."
             )
-        if not (acked or modified):
+        if not (acknowledged_ids or modified_ack_ids):
             return
-        leases.check_ack_ids_and_deadlines([*acked, *modified], request.modify_deadline_seconds)
-        by_deadline: dict[int | None, list[str]] = {None: list(acked)} if acked else {}
-        for ack_id, seconds in zip(modified, request.modify_deadline_seconds, strict=True):
-            by_deadline.setdefault(seconds, []).append(ack_id)
+        leases.check_ack_ids_and_deadlines(
+            [*acknowledged_ids, *modified_ack_ids], request.modify_deadline_seconds
+        )
+        ack_ids_by_deadline: dict[int | None, list[str]] = (
+            {None: list(acknowledged_ids)} if acknowledged_ids else {}
+        )
+        for ack_id, seconds in zip(modified_ack_ids, request.modify_deadline_seconds, strict=True):
+            ack_ids_by_deadline.setdefault(seconds, []).append(ack_id)
         response = pb.StreamingPullResponse()
-        for seconds, ack_ids in by_deadline.items():
-            failed = set(await leases.settle(self._caller, self._queue, ack_ids, seconds))
-            results = response.modify_ack_deadline_confirmation
-            results = response.acknowledge_confirmation if seconds is None else results
-            for each in ack_ids:
-                (results.invalid_ack_ids if each in failed else results.ack_ids).append(each)
+        for seconds, ack_ids in ack_ids_by_deadline.items():
+            failed_ack_ids = set(await leases.settle(self._caller, self._queue, ack_ids, seconds))
+            confirmation = response.modify_ack_deadline_confirmation
+            confirmation = response.acknowledge_confirmation if seconds is None else confirmation
+            for settled_id in ack_ids:
+                (
+                    confirmation.invalid_ack_ids
+                    if settled_id in failed_ack_ids
+                    else confirmation.ack_ids
+                ).append(settled_id)
         if (await self._caller.cached_subscription(self._queue)).enable_exactly_once_delivery:
             await self._write_response(response)
 

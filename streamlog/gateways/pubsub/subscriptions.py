@@ -62,8 +62,8 @@ async def create(caller: PubSubCaller, subscription: Proto) -> Proto:
                 queue, bindings=bindings, settings=settings, labels=labels, from_end=True
             )
     except QueueExists:
-        why = f"The subscription {subscription.name} already exists."
-        raise PubSubError(StatusCode.ALREADY_EXISTS, why) from None
+        error_message = f"The subscription {subscription.name} already exists."
+        raise PubSubError(StatusCode.ALREADY_EXISTS, error_message) from None
     caller.clear_subscription_cache()
     return await _describe_subscription(caller, queue)
 
@@ -81,25 +81,31 @@ async def update(caller: PubSubCaller, request: Proto) -> Proto:
     paths = request.update_mask.paths
     fields = {path.partition(".")[0] for path in paths}
     is_valid = FieldMask(paths=paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
-    if fixed := fields.intersection(_IMMUTABLE_FIELDS):
+    if immutable_fields := fields.intersection(_IMMUTABLE_FIELDS):
         raise invalid_argument(
-            f"The field {min(fixed)!r} cannot be changed. Create a new subscription."
+            f"The field {min(immutable_fields)!r} cannot be changed. Create a new subscription."
         )
     if not (fields and is_valid):
-        allowed = ", ".join(each for each in SUPPORTED_FIELDS if each not in _IMMUTABLE_FIELDS)
-        raise invalid_argument(
-            f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed}."
+        allowed_fields_text = ", ".join(
+            field for field in SUPPORTED_FIELDS if field not in _IMMUTABLE_FIELDS
         )
-    before = await caller.admin.describe_queue(queue)
-    after = definitions.subscription_of(before, caller.names)
-    FieldMask(paths=paths).MergeMessage(request.subscription, after, True, True)
-    check_supported(after, (*SUPPORTED_FIELDS, *_IMMUTABLE_FIELDS))
-    settings = definitions.queue_settings_of(after, fields, caller.names)
-    labels, removed = definitions.queue_labels_of(after, fields)
-    wanted_ms = definitions.retention_ms(after) if RETENTION_FIELD in fields else 0
-    async with _ensure_retention(caller, before.bindings[0].topic, wanted_ms):
+        raise invalid_argument(
+            f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed_fields_text}."
+        )
+    queue_description = await caller.admin.describe_queue(queue)
+    updated_subscription = definitions.subscription_of(queue_description, caller.names)
+    FieldMask(paths=paths).MergeMessage(request.subscription, updated_subscription, True, True)
+    check_supported(updated_subscription, (*SUPPORTED_FIELDS, *_IMMUTABLE_FIELDS))
+    settings = definitions.queue_settings_of(updated_subscription, fields, caller.names)
+    labels, removed_labels = definitions.queue_labels_of(updated_subscription, fields)
+    requested_retention_ms = (
+        definitions.retention_ms(updated_subscription) if RETENTION_FIELD in fields else 0
+    )
+    async with _ensure_retention(
+        caller, queue_description.bindings[0].topic, requested_retention_ms
+    ):
         await caller.admin.alter_queue(
-            queue, settings=settings, labels=labels, remove_labels=removed
+            queue, settings=settings, labels=labels, remove_labels=removed_labels
         )
     caller.clear_subscription_cache()
     return await _describe_subscription(caller, queue)
@@ -114,9 +120,9 @@ async def modify_push_config(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
-    stored = [each.name for each in await caller.admin.list_queues()]
+    queue_names = [queue.name for queue in await caller.admin.list_queues()]
     paths, token = paginate_names(
-        caller.names.resource_names_in(request.project, "subscriptions", stored), request
+        caller.names.resource_names_in(request.project, "subscriptions", queue_names), request
     )
     response = pb.ListSubscriptionsResponse(next_page_token=token)
     for path in paths:
@@ -151,16 +157,18 @@ async def seek(caller: PubSubCaller, request: Proto) -> Proto:
 
 async def _describe_subscription(caller: PubSubCaller, queue: str) -> Proto:
     """Return a queue's Pub/Sub subscription, with its retention capped at that of its topic."""
-    described = await caller.admin.describe_queue(queue)
-    found = definitions.subscription_of(described, caller.names)
-    kept_ms = found.message_retention_duration.ToMilliseconds() or topics.RETENTION_MS_MIN
+    queue_description = await caller.admin.describe_queue(queue)
+    subscription = definitions.subscription_of(queue_description, caller.names)
+    retention_ms = (
+        subscription.message_retention_duration.ToMilliseconds() or topics.RETENTION_MS_MIN
+    )
     with suppress(TopicUnknown, PermissionDenied):
-        config = await topics.read_topic_config(caller, described.bindings[0].topic)
-        if (topic_ms := config.effective_retention_ms) > 0:
-            found.topic_message_retention_duration.FromMilliseconds(topic_ms)
-            kept_ms = min(kept_ms, topic_ms)
-    found.message_retention_duration.FromMilliseconds(kept_ms)
-    return found
+        config = await topics.read_topic_config(caller, queue_description.bindings[0].topic)
+        if (topic_retention_ms := config.effective_retention_ms) > 0:
+            subscription.topic_message_retention_duration.FromMilliseconds(topic_retention_ms)
+            retention_ms = min(retention_ms, topic_retention_ms)
+    subscription.message_retention_duration.FromMilliseconds(retention_ms)
+    return subscription
 
 
 @asynccontextmanager

@@ -82,9 +82,9 @@ async def update(caller: PubSubCaller, request: Proto) -> Proto:
 
 
 async def list_topics(caller: PubSubCaller, request: Proto) -> Proto:
-    stored = [each.name for each in await caller.admin.list_topics()]
+    topic_names = [topic.name for topic in await caller.admin.list_topics()]
     paths, token = paginate_names(
-        caller.names.resource_names_in(request.project, "topics", stored), request
+        caller.names.resource_names_in(request.project, "topics", topic_names), request
     )
     response = pb.ListTopicsResponse(next_page_token=token)
     for path in paths:
@@ -96,11 +96,11 @@ async def list_topics(caller: PubSubCaller, request: Proto) -> Proto:
 async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
     name = caller.names.to_cluster_name("topics", request.topic)
     await caller.admin.describe_topic(name)
-    found = (
-        caller.names.to_resource_name("subscriptions", each)
-        for each in await _queues_bound_to(caller, name)
+    subscription_paths = (
+        caller.names.to_resource_name("subscriptions", queue)
+        for queue in await _queues_bound_to(caller, name)
     )
-    paths, token = paginate_names(found, request)
+    paths, token = paginate_names(subscription_paths, request)
     response = pb.ListTopicSubscriptionsResponse(next_page_token=token)
     for path in paths:
         with suppress(QueueUnknown):
@@ -138,23 +138,29 @@ async def publish(caller: PubSubCaller, request: Proto) -> Proto:
     size_bytes = require_in_range(
         "The request's size in bytes", request.ByteSize(), 0, PUBLISH_BYTES_MAX
     )
-    checked = [(each, validated_record_headers(each)) for each in request.messages]
+    messages_with_headers = [
+        (message, validated_record_headers(message)) for message in request.messages
+    ]
     with caller.publish_budget.borrow(size_bytes):
         await caller.producer.writer(name)
-        largest = max(each.ByteSize() for each in request.messages)
-        if len(checked) > 1 and largest > ALWAYS_FITS_BYTES:
-            allowed = (await read_topic_config(caller, name)).max_batch_bytes - _FRAMING_BYTES
-            if largest > allowed:
+        largest_message_bytes = max(message.ByteSize() for message in request.messages)
+        if len(messages_with_headers) > 1 and largest_message_bytes > ALWAYS_FITS_BYTES:
+            allowed_bytes = (await read_topic_config(caller, name)).max_batch_bytes - _FRAMING_BYTES
+            if largest_message_bytes > allowed_bytes:
                 raise invalid_argument(
-                    f"A message has {largest:,} bytes, but the topic allows {allowed:,}. Raise the"
+                    f"A message has {largest_message_bytes:,} bytes, but the topic allows {allowed_bytes:,}. Raise the"
                     f" setting max.batch.bytes of the topic {name}."
                 )
         sends = [
-            caller.producer.send(name, m.data, key=m.ordering_key.encode() or None, headers=headers)
-            for m, headers in checked
+            caller.producer.send(
+                name, message.data, key=message.ordering_key.encode() or None, headers=headers
+            )
+            for message, headers in messages_with_headers
         ]
-        places = await asyncio.gather(*sends)
-    return pb.PublishResponse(message_ids=[message_id(p.partition, p.offset) for p in places])
+        send_results = await asyncio.gather(*sends)
+    return pb.PublishResponse(
+        message_ids=[message_id(result.partition, result.offset) for result in send_results]
+    )
 
 
 async def extend_retention(caller: PubSubCaller, name: str, wanted_ms: int) -> None:
@@ -189,24 +195,28 @@ async def _longest_retention_ms(caller: PubSubCaller, name: str) -> int:
     longest_ms = 0
     for queue in await _queues_bound_to(caller, name):
         with suppress(QueueUnknown):
-            each = subscription_of(await caller.admin.describe_queue(queue), caller.names)
-            if each.topic == caller.names.to_resource_name("topics", name):
-                longest_ms = max(longest_ms, each.message_retention_duration.ToMilliseconds())
+            subscription = subscription_of(await caller.admin.describe_queue(queue), caller.names)
+            if subscription.topic == caller.names.to_resource_name("topics", name):
+                longest_ms = max(
+                    longest_ms, subscription.message_retention_duration.ToMilliseconds()
+                )
     return longest_ms
 
 
 async def set_retention(caller: PubSubCaller, name: str, kept_ms: int, *, only_raise: bool) -> None:
     """Set a topic's retention to `kept_ms`. `name` is its name in the cluster."""
     config = {"retention.ms": kept_ms}
-    stored = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
-    kept_ms = TopicConfig.from_stored(stored).retention_ms
+    stored_config = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
+    kept_ms = TopicConfig.from_stored(stored_config).retention_ms
     await wait_for_topic_on_all_nodes(caller.admin, name, {"retention.ms": str(kept_ms)})
 
 
 async def read_topic_config(caller: PubSubCaller, name: str) -> TopicConfig:
     """Return a topic's settings. `name` is its name in the cluster."""
     config = (await caller.admin.describe_topic(name)).config
-    return TopicConfig.from_stored({each.key: each.value for each in config if each.overridden})
+    return TopicConfig.from_stored(
+        {setting.key: setting.value for setting in config if setting.overridden}
+    )
 
 
 async def _describe_topic(caller: PubSubCaller, path: str) -> Proto:
@@ -223,4 +233,6 @@ def _topic_message(path: str, kept_ms: int) -> Proto:
 
 async def _queues_bound_to(caller: PubSubCaller, topic: str) -> list[str]:
     queues = await caller.admin.list_queues()
-    return [queue.name for queue in queues if any(each.topic == topic for each in queue.bindings)]
+    return [
+        queue.name for queue in queues if any(binding.topic == topic for binding in queue.bindings)
+    ]

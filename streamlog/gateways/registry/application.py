@@ -96,14 +96,18 @@ class RegistryApplication:
 
     def _check_anonymous_access(self, request: Request) -> None:
         if self._anonymous_access == "nobody":
-            why = "This registry serves only users of the cluster. Log in with Basic or Bearer."
-            raise RestError(ConfluentErrorCode.UNAUTHORIZED, why)
+            error_message = (
+                "This registry serves only users of the cluster. Log in with Basic or Bearer."
+            )
+            raise RestError(ConfluentErrorCode.UNAUTHORIZED, error_message)
         # A web page can point its own host name at loopback, and then read the responses.
         if self._anonymous_access == "local" and not is_allowed_host_header(
             request.headers.get("host", "")
         ):
-            why = "Without a login, address this registry as localhost or by its IP address."
-            raise RestError(ConfluentErrorCode.FORBIDDEN, why)
+            error_message = (
+                "Without a login, address this registry as localhost or by its IP address."
+            )
+            raise RestError(ConfluentErrorCode.FORBIDDEN, error_message)
 
     async def _read_body(self, request: Request, account: str, exit_stack: ExitStack) -> bytes:
         """Read a request's body, and charge it to the caller's memory limit until `exit_stack` closes."""
@@ -111,11 +115,13 @@ class RegistryApplication:
         exit_stack.callback(lambda: self._body_memory_limit.release(account, len(body)))
         async for chunk in request.stream():
             if len(body) + len(chunk) > BODY_BYTES_MAX:
-                why = f"A request may have at most {BODY_BYTES_MAX:,} bytes. Shorten the schema."
-                raise RestError(ConfluentErrorCode.BODY_TOO_LARGE, why)
+                error_message = (
+                    f"A request may have at most {BODY_BYTES_MAX:,} bytes. Shorten the schema."
+                )
+                raise RestError(ConfluentErrorCode.BODY_TOO_LARGE, error_message)
             if not self._body_memory_limit.may_take(account, len(chunk)):
-                why = "The gateway holds too many requests. Try again."
-                raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, why)
+                error_message = "The gateway holds too many requests. Try again."
+                raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, error_message)
             self._body_memory_limit.take(account, len(chunk))
             body += chunk
         return bytes(body)

@@ -33,23 +33,23 @@ class SourceRegistry:
     def __init__(self, url: str, authorization: str = "", ca_file: str | None = None) -> None:
         """Validate the arguments without connecting. Raises CommandFailed."""
         try:
-            parts = urlsplit(url)
-            host = parts.hostname
-            port = parts.port
+            url_parts = urlsplit(url)
+            host = url_parts.hostname
+            port = url_parts.port
         except ValueError:
             host = None
-        if not host or parts.scheme not in ("http", "https") or "@" in parts.netloc:
-            why = (
+        if not host or url_parts.scheme not in ("http", "https") or "@" in url_parts.netloc:
+            error_message = (
                 "the URL must have the form http://host:port or https://host:port, without a login"
             )
-            raise CommandFailed(why, EXIT_USAGE)
+            raise CommandFailed(error_message, EXIT_USAGE)
         self._url = url
-        self._prefix = parts.path.rstrip("/")
+        self._prefix = url_parts.path.rstrip("/")
         self._headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
         if authorization:
             self._headers["Authorization"] = authorization
         self._connection = HTTPConnection(host, port, TIMEOUT_S)
-        if parts.scheme == "https":
+        if url_parts.scheme == "https":
             try:
                 context = ssl.create_default_context(cafile=ca_file)
             except OSError as error:
@@ -75,10 +75,10 @@ class SourceRegistry:
             content = None
         if status == 200 and isinstance(content, kind):
             return content
-        why = content.get("message") if isinstance(content, dict) else None
+        error_message = content.get("message") if isinstance(content, dict) else None
         raise CommandFailed(
             f"{self._url} answered GET {path} with the status {status}:"
-            f" {str(why or 'the response is not that of a schema registry')[:300]}"
+            f" {str(error_message or 'the response is not that of a schema registry')[:300]}"
         )
 
     def _get_blocking(self, path: str) -> tuple[int, bytes]:
@@ -116,34 +116,43 @@ class RegistryImport:
     async def run(self, *, force: bool) -> RegistryImportReport:
         """Put the cluster's registry into IMPORT mode, and copy all subjects, versions and settings."""
         subjects = await self._source.get(list, "subjects", deleted=True)
-        if subjects is None or not all(isinstance(each, str) for each in subjects):
+        if subjects is None or not all(isinstance(subject, str) for subject in subjects):
             raise CommandFailed("the URL has no list of subjects; give that of a schema registry")
         await self._admin.alter_subject_config(mode="IMPORT", force=force)
         await self._copy_config(ALL_SUBJECTS)
         for subject in subjects:
-            for number in await self._version_numbers(subject, deleted=True):
-                await self._copy_with_references(subject, number)
+            for version in await self._version_numbers(subject, deleted=True):
+                await self._copy_with_references(subject, version)
             await self._copy_config(subject)
             self._report.subjects += 1
         return self._report
 
     async def _version_numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
-        numbers = await self._source.get(list, "subjects", subject, "versions", deleted=deleted)
-        if not all(type(each) is int and each > 0 for each in numbers or ()):
+        versions = await self._source.get(list, "subjects", subject, "versions", deleted=deleted)
+        if not all(type(version) is int and version > 0 for version in versions or ()):
             raise CommandFailed(f"the source's versions of subject {subject!r} are not numbers")
-        return sorted(numbers or ())
+        return sorted(versions or ())
 
-    async def _copy_with_references(self, subject: str, number: int) -> None:
-        pending: list[tuple[str, int] | RegisteredSchema] = [(subject, number)]
-        while pending:
-            item = pending.pop()
-            if isinstance(item, RegisteredSchema):
-                await self._import_version(item)
-            elif item not in self._visited_versions:
-                self._visited_versions.add(item)
-                if (found := await self._read_version(*item)) is not None:
-                    references = found.schema.references
-                    pending += [found, *((r.subject, r.version) for r in references if r.version)]
+    async def _copy_with_references(self, subject: str, version: int) -> None:
+        work_stack: list[tuple[str, int] | RegisteredSchema] = [(subject, version)]
+        while work_stack:
+            schema_or_reference = work_stack.pop()
+            if isinstance(schema_or_reference, RegisteredSchema):
+                await self._import_version(schema_or_reference)
+            elif schema_or_reference not in self._visited_versions:
+                self._visited_versions.add(schema_or_reference)
+                if (
+                    registered_schema := await self._read_version(*schema_or_reference)
+                ) is not None:
+                    references = registered_schema.schema.references
+                    work_stack += [
+                        registered_schema,
+                        *(
+                            (reference.subject, reference.version)
+                            for reference in references
+                            if reference.version
+                        ),
+                    ]
 
     async def _read_version(self, subject: str, number: int) -> RegisteredSchema | None:
         fields = await self._source.get(dict, "subjects", subject, "versions", number, deleted=True)
@@ -166,17 +175,19 @@ class RegistryImport:
             subject, number, id_, number not in self._live_versions[subject], schema
         )
 
-    async def _import_version(self, each: RegisteredSchema) -> None:
+    async def _import_version(self, registered_schema: RegisteredSchema) -> None:
         try:
             await self._admin.import_schema(
-                each.subject,
-                each.schema,
-                each.schema_id,
-                version=each.version,
-                deleted=each.deleted,
+                registered_schema.subject,
+                registered_schema.schema,
+                registered_schema.schema_id,
+                version=registered_schema.version,
+                deleted=registered_schema.deleted,
             )
         except ClientError as error:
-            self._record_failure(f"version {each.version} of {each.subject!r}", error)
+            self._record_failure(
+                f"version {registered_schema.version} of {registered_schema.subject!r}", error
+            )
         else:
             self._report.versions += 1
 
@@ -184,7 +195,7 @@ class RegistryImport:
         path = ("config",) if subject == ALL_SUBJECTS else ("config", subject)
         if not (fields := await self._source.get(dict, *path)):
             return
-        what = f"the settings of {subject!r}"
+        step_description = f"the settings of {subject!r}"
         try:
             level = messages.choice_field(
                 fields, "compatibilityLevel", COMPATIBILITY_LEVELS, ConfluentErrorCode.UNPROCESSABLE
@@ -196,16 +207,20 @@ class RegistryImport:
                 subject, compatibility=level, normalize=normalize
             )
         except (RestError, ClientError) as error:
-            self._record_failure(what, error)
-        if rest := [
-            k for k, v in fields.items() if k not in _SUPPORTED_SETTINGS and messages.has_content(v)
+            self._record_failure(step_description, error)
+        if unsupported_settings := [
+            name
+            for name, value in fields.items()
+            if name not in _SUPPORTED_SETTINGS and messages.has_content(value)
         ]:
-            self._report.failures.append(f"{what}: {', '.join(rest)} cannot be copied")
+            self._report.failures.append(
+                f"{step_description}: {', '.join(unsupported_settings)} cannot be copied"
+            )
 
-    def _record_failure(self, what: str, error: RestError | ClientError) -> None:
+    def _record_failure(self, step_description: str, error: RestError | ClientError) -> None:
         """Add an error to the import's report, or raise it if the remaining steps would fail too."""
         if isinstance(error, ClientError) and (
             error.retriable or error.indefinite or is_refused_login(error)
         ):
             raise error
-        self._report.failures.append(f"{what}: {error.message}")
+        self._report.failures.append(f"{step_description}: {error.message}")

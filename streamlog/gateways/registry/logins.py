@@ -58,8 +58,8 @@ class RegistryLogins:
 def _has_no_credentials(authorization: str) -> bool:
     """Return whether a header has no credentials. Some clients send Basic with only a colon."""
     scheme, _, value = authorization.partition(" ")
-    empty = (("", ""), ("basic", ""), ("basic", "Og=="), ("bearer", ""))
-    return (scheme.lower(), value.strip()) in empty
+    empty_credentials = (("", ""), ("basic", ""), ("basic", "Og=="), ("bearer", ""))
+    return (scheme.lower(), value.strip()) in empty_credentials
 
 
 def _security_from_header(trust: Security, authorization: str) -> Security:

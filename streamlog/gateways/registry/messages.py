@@ -50,13 +50,13 @@ def typed_field(
 
 
 def choice_field(
-    fields: Mapping[str, Any], name: str, words: tuple[str, ...], code: ConfluentErrorCode
+    fields: Mapping[str, Any], name: str, choices: tuple[str, ...], code: ConfluentErrorCode
 ) -> str | None:
-    """Return a request's field in upper case, or None. Raises RestError unless it is one of `words`."""
+    """Return a request's field in upper case, or None. Raises RestError unless it is one of `choices`."""
     value = typed_field(fields, name, str, code)
-    if value is not None and value.upper() not in words:
-        why = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(words)}.'
-        raise RestError(code, why)
+    if value is not None and value.upper() not in choices:
+        error_message = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(choices)}.'
+        raise RestError(code, error_message)
     return value and value.upper()
 
 
@@ -80,11 +80,15 @@ def parse_schema(fields: Mapping[str, Any]) -> SchemaDefinition:
     ):
         if has_content(fields.get(name)):
             raise RestError(code, f'This registry does not support "{name}". Remove the field.')
-    invalid = ConfluentErrorCode.INVALID_SCHEMA
-    if not (text := typed_field(fields, "schema", str, invalid)):
-        raise RestError(invalid, 'The schema is empty. Give its text in the field "schema".')
-    references = map(_parse_reference, typed_field(fields, "references", list, invalid) or ())
-    schema_type = choice_field(fields, "schemaType", SCHEMA_TYPES, invalid) or "AVRO"
+    invalid_schema_code = ConfluentErrorCode.INVALID_SCHEMA
+    if not (text := typed_field(fields, "schema", str, invalid_schema_code)):
+        raise RestError(
+            invalid_schema_code, 'The schema is empty. Give its text in the field "schema".'
+        )
+    references = map(
+        _parse_reference, typed_field(fields, "references", list, invalid_schema_code) or ()
+    )
+    schema_type = choice_field(fields, "schemaType", SCHEMA_TYPES, invalid_schema_code) or "AVRO"
     return SchemaDefinition(text, schema_type, tuple(references))
 
 
@@ -100,24 +104,38 @@ def schema_json(schema: SchemaDefinition) -> dict[str, Any]:
         fields["schemaType"] = schema.schema_type
     if schema.references:
         fields["references"] = [
-            {"name": each.name, "subject": each.subject, "version": each.version}
-            for each in schema.references
+            {"name": reference.name, "subject": reference.subject, "version": reference.version}
+            for reference in schema.references
         ]
     return {**fields, "schema": schema.text}
 
 
-def version_json(found: RegisteredSchema) -> dict[str, Any]:
+def version_json(registered_schema: RegisteredSchema) -> dict[str, Any]:
     """Return a subject's version, with its schema, as a JSON object of Confluent's API."""
-    fields = {"subject": found.subject, "version": found.version, "id": found.schema_id}
-    return {**fields, **schema_json(found.schema), **({"deleted": True} if found.deleted else {})}
+    fields = {
+        "subject": registered_schema.subject,
+        "version": registered_schema.version,
+        "id": registered_schema.schema_id,
+    }
+    return {
+        **fields,
+        **schema_json(registered_schema.schema),
+        **({"deleted": True} if registered_schema.deleted else {}),
+    }
 
 
 def _parse_reference(fields: object) -> SchemaReference:
-    invalid = ConfluentErrorCode.INVALID_SCHEMA
+    invalid_schema_code = ConfluentErrorCode.INVALID_SCHEMA
     if isinstance(fields, dict):
-        name, subject = (typed_field(fields, each, str, invalid) for each in ("name", "subject"))
+        name, subject = (
+            typed_field(fields, field_name, str, invalid_schema_code)
+            for field_name in ("name", "subject")
+        )
         if name and subject:
-            return SchemaReference(name, subject, number_field(fields, "version", invalid))
+            return SchemaReference(
+                name, subject, number_field(fields, "version", invalid_schema_code)
+            )
     raise RestError(
-        invalid, 'Each reference must be an object with "name", "subject" and "version".'
+        invalid_schema_code,
+        'Each reference must be an object with "name", "subject" and "version".',
     )

@@ -44,8 +44,8 @@ class RegistryCall:
             return "latest"
         if _INTEGER.fullmatch(text) and 1 <= int(text) <= ID_AND_VERSION_MAX:
             return int(text)
-        why = f'The version is {text[:50]!r}. Give a number from 1 to {ID_AND_VERSION_MAX}, or "latest".'
-        raise RestError(ConfluentErrorCode.INVALID_VERSION, why)
+        error_message = f'The version is {text[:50]!r}. Give a number from 1 to {ID_AND_VERSION_MAX}, or "latest".'
+        raise RestError(ConfluentErrorCode.INVALID_VERSION, error_message)
 
     @property
     def schema_id(self) -> int:
@@ -63,14 +63,16 @@ class RegistryCall:
         """
         if (name := self.query.get("format", "").lower()) in ("", "default", "serialized"):
             return name == "serialized"
-        why = f'The format {name[:50]!r} is not supported. Leave it out, or use "serialized".'
-        raise RestError(ConfluentErrorCode.BAD_REQUEST, why)
+        error_message = (
+            f'The format {name[:50]!r} is not supported. Leave it out, or use "serialized".'
+        )
+        raise RestError(ConfluentErrorCode.BAD_REQUEST, error_message)
 
     def has_flag(self, *names: str) -> bool:
         """Return whether any of these query parameters is set to "true"."""
         return any(self.query.get(name, "").lower() == "true" for name in names)
 
-    def paginate(self, items: Sequence[ItemT]) -> Sequence[ItemT]:
+    def paginate(self, results: Sequence[ItemT]) -> Sequence[ItemT]:
         """Return the part of a list that `offset` and `limit` select."""
         texts = self.query.get("offset", "0"), self.query.get("limit", "-1")
         if not all(map(_INTEGER.fullmatch, texts)):
@@ -78,12 +80,14 @@ class RegistryCall:
                 ConfluentErrorCode.BAD_REQUEST, "The offset and the limit must be whole numbers."
             )
         offset, limit = map(int, texts)
-        return items[max(offset, 0) :][: limit if limit > 0 else None]
+        return results[max(offset, 0) :][: limit if limit > 0 else None]
 
     def paginate_versions(self, versions: list[SubjectVersion]) -> Sequence[SubjectVersion]:
         """Return the requested page of versions, with only soft-deleted ones if the URL asks for that."""
-        only = self.has_flag(*_DELETED_ONLY_FLAGS)
-        return self.paginate([each for each in versions if each.deleted or not only])
+        is_deleted_only = self.has_flag(*_DELETED_ONLY_FLAGS)
+        return self.paginate(
+            [version for version in versions if version.deleted or not is_deleted_only]
+        )
 
 
 _DELETED_ONLY_FLAGS: Final = ("deletedOnly", "deleted_only")
@@ -115,29 +119,35 @@ async def _list_schema_uses(call: RegistryCall) -> list[SubjectVersion]:
 
 async def _get_schema_subjects(call: RegistryCall) -> object:
     return call.paginate(
-        list(dict.fromkeys(each.subject for each in await _list_schema_uses(call)))
+        list(
+            dict.fromkeys(
+                subject_version.subject for subject_version in await _list_schema_uses(call)
+            )
+        )
     )
 
 
 async def _get_schema_versions(call: RegistryCall) -> object:
     return [
-        {"subject": v.subject, "version": v.version}
-        for v in call.paginate(await _list_schema_uses(call))
+        {"subject": subject_version.subject, "version": subject_version.version}
+        for subject_version in call.paginate(await _list_schema_uses(call))
     ]
 
 
 async def _list_subjects(call: RegistryCall) -> object:
     # Clients name the default context as ":.:", and all contexts as ":*:".
     prefix = re.sub(r"^:[.*]:", "", call.query.get("subjectPrefix", ""))
-    hidden = call.has_flag("deleted", *_DELETED_ONLY_FLAGS)
-    latest = await call.admin.list_subjects(prefix, include_deleted=hidden)
-    return [each.subject for each in call.paginate_versions(latest)]
+    should_include_deleted = call.has_flag("deleted", *_DELETED_ONLY_FLAGS)
+    latest_versions = await call.admin.list_subjects(prefix, include_deleted=should_include_deleted)
+    return [subject_version.subject for subject_version in call.paginate_versions(latest_versions)]
 
 
 async def _list_versions(call: RegistryCall) -> object:
-    hidden = call.has_flag("deleted", *_DELETED_ONLY_FLAGS)
-    versions = await call.admin.list_subject_versions(call.subject, include_deleted=hidden)
-    return [each.version for each in call.paginate_versions(versions)]
+    should_include_deleted = call.has_flag("deleted", *_DELETED_ONLY_FLAGS)
+    versions = await call.admin.list_subject_versions(
+        call.subject, include_deleted=should_include_deleted
+    )
+    return [subject_version.version for subject_version in call.paginate_versions(versions)]
 
 
 async def _read_version(call: RegistryCall) -> RegisteredSchema:
@@ -166,23 +176,25 @@ async def _register_schema(call: RegistryCall) -> object:
     schema = messages.parse_schema(fields)
     version = messages.number_field(fields, "version", ConfluentErrorCode.INVALID_VERSION)
     if schema_id := messages.number_field(fields, "id", ConfluentErrorCode.UNPROCESSABLE):
-        added = await call.admin.import_schema(call.subject, schema, schema_id, version=version)
+        registered_schema = await call.admin.import_schema(
+            call.subject, schema, schema_id, version=version
+        )
     else:
-        added = await call.admin.register_schema(
+        registered_schema = await call.admin.register_schema(
             call.subject, schema, normalize=call.has_flag("normalize"), version=version
         )
-    return {"id": added.schema_id}
+    return {"id": registered_schema.schema_id}
 
 
 async def _find_schema(call: RegistryCall) -> object:
-    found = await call.admin.find_schema(
+    registered_schema = await call.admin.find_schema(
         call.subject,
         messages.parse_schema(messages.decode_body(call.body)),
         normalize=call.has_flag("normalize"),
         include_deleted=call.has_flag("deleted"),
         serialized=call.wants_protobuf_descriptor,
     )
-    return messages.version_json(found)
+    return messages.version_json(registered_schema)
 
 
 async def _delete_subject(call: RegistryCall) -> object:
@@ -228,39 +240,51 @@ def _config_json(config: SubjectConfig) -> object:
 
 
 async def _get_config(call: RegistryCall) -> object:
-    missing = ConfluentErrorCode.COMPATIBILITY_NOT_CONFIGURED
-    return _config_json(await _read_subject_config(call, missing, "compatibility", "normalize"))
+    not_configured_code = ConfluentErrorCode.COMPATIBILITY_NOT_CONFIGURED
+    return _config_json(
+        await _read_subject_config(call, not_configured_code, "compatibility", "normalize")
+    )
 
 
 async def _set_config(call: RegistryCall) -> object:
     fields = messages.decode_body(call.body)
-    invalid = ConfluentErrorCode.INVALID_COMPATIBILITY
+    invalid_level_code = ConfluentErrorCode.INVALID_COMPATIBILITY
     # A response names the level "compatibilityLevel", and some clients send that back.
-    name = "compatibility" if fields.get("compatibility") is not None else "compatibilityLevel"
-    wanted: dict[str, Any] = {
-        "compatibility": messages.choice_field(fields, name, COMPATIBILITY_LEVELS, invalid),
+    level_field = (
+        "compatibility" if fields.get("compatibility") is not None else "compatibilityLevel"
+    )
+    requested_settings: dict[str, Any] = {
+        "compatibility": messages.choice_field(
+            fields, level_field, COMPATIBILITY_LEVELS, invalid_level_code
+        ),
         "normalize": messages.typed_field(
             fields, "normalize", bool, ConfluentErrorCode.UNPROCESSABLE
         ),
     }
-    for other, value in fields.items():
-        if other not in (*wanted, "compatibilityLevel") and messages.has_content(value):
-            why = f"This registry does not support the setting {other[:50]!r}. Remove the field."
-            raise RestError(ConfluentErrorCode.UNPROCESSABLE, why)
-    if not (changes := {key: value for key, value in wanted.items() if value is not None}):
+    for field_name, value in fields.items():
+        if field_name not in (*requested_settings, "compatibilityLevel") and messages.has_content(
+            value
+        ):
+            error_message = (
+                f"This registry does not support the setting {field_name[:50]!r}. Remove the field."
+            )
+            raise RestError(ConfluentErrorCode.UNPROCESSABLE, error_message)
+    if not (
+        changes := {key: value for key, value in requested_settings.items() if value is not None}
+    ):
         raise RestError(
-            invalid, f'Give "compatibility" as one of {", ".join(COMPATIBILITY_LEVELS)}.'
+            invalid_level_code, f'Give "compatibility" as one of {", ".join(COMPATIBILITY_LEVELS)}.'
         )
     await call.admin.alter_subject_config(call.subject, **changes)
     return changes
 
 
 async def _delete_config(call: RegistryCall) -> object:
-    before = await _read_subject_config(
+    old_config = await _read_subject_config(
         call, ConfluentErrorCode.SUBJECT_NOT_FOUND, "compatibility", "normalize"
     )
     await call.admin.alter_subject_config(call.subject, unset=("compatibility", "normalize"))
-    return _config_json(before)
+    return _config_json(old_config)
 
 
 async def _get_mode(call: RegistryCall) -> object:
@@ -284,9 +308,9 @@ async def _set_mode(call: RegistryCall) -> object:
 
 
 async def _delete_mode(call: RegistryCall) -> object:
-    before = await _read_subject_config(call, ConfluentErrorCode.SUBJECT_NOT_FOUND, "mode")
+    old_config = await _read_subject_config(call, ConfluentErrorCode.SUBJECT_NOT_FOUND, "mode")
     await call.admin.alter_subject_config(call.subject, unset=("mode",))
-    return {"mode": before.mode}
+    return {"mode": old_config.mode}
 
 
 Handler = Callable[[RegistryCall], Awaitable[object]]
@@ -326,17 +350,20 @@ def match_route(method: str, raw_path: bytes) -> tuple[Handler, dict[str, str]]:
     The path is matched before it is decoded, because a subject's name may contain slashes.
     """
     for pattern, handlers in _ROUTE_PATTERNS.items():
-        if found := pattern.fullmatch(raw_path):
+        if match := pattern.fullmatch(raw_path):
             if method not in handlers:
-                why = f"This path accepts only {', '.join(handlers)}."
-                raise RestError(ConfluentErrorCode.METHOD_NOT_ALLOWED, why)
+                error_message = f"This path accepts only {', '.join(handlers)}."
+                raise RestError(ConfluentErrorCode.METHOD_NOT_ALLOWED, error_message)
             try:
-                parts = {k: unquote_to_bytes(v).decode() for k, v in found.groupdict().items()}
+                path_variables = {
+                    name: unquote_to_bytes(raw_value).decode()
+                    for name, raw_value in match.groupdict().items()
+                }
             except UnicodeDecodeError:
                 raise RestError(
                     ConfluentErrorCode.BAD_REQUEST, "The path is not valid UTF-8."
                 ) from None
-            return handlers[method], parts
+            return handlers[method], path_variables
     raise RestError(
         ConfluentErrorCode.NOT_FOUND, "streamlog's schema registry does not serve this path."
     )

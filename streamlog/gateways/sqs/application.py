@@ -168,8 +168,8 @@ class SqsApplication:
         user = await store.identify_user() if self._keys.verifies_signatures else ANONYMOUS
         self._charge_body_memory(exchange, user)
         if not self._concurrent_request_limit.may_take(user):
-            why = f"The gateway has too many requests in progress{self._concurrent_request_limit.describe_user_share(user)}."
-            raise AwsError("RequestThrottled", why)
+            error_message = f"The gateway has too many requests in progress{self._concurrent_request_limit.describe_user_share(user)}."
+            raise AwsError("RequestThrottled", error_message)
         with self._concurrent_request_limit.holding(user):
             return await self._run_action(exchange, signature, store)
 
@@ -237,26 +237,34 @@ class SqsApplication:
         if not self._keys.verifies_signatures:
             # Otherwise any web page could call a gateway on its visitor's machine.
             if request.method != "POST" or "origin" in request.headers:
-                why = "Without signatures, the gateway accepts only POST, and no requests from browsers."
-                raise AwsError("AccessDenied", why)
+                error_message = "Without signatures, the gateway accepts only POST, and no requests from browsers."
+                raise AwsError("AccessDenied", error_message)
             await self._read_body(exchange, ANONYMOUS)
             return signature or _ANONYMOUS_SIGNATURE
         if signature is None:
-            name = (
+            error_name = (
                 "IncompleteSignature"
                 if "authorization" in request.headers
                 else "MissingAuthenticationToken"
             )
             raise AwsError(
-                name, "Sign the request with Signature Version 4, in the header Authorization."
+                error_name,
+                "Sign the request with Signature Version 4, in the header Authorization.",
             )
         secret = self._keys.secret_of(signature.key_id)
         scope = request.scope
         # Anyone can name a key. Until the signature is checked, that must not use its user's share.
-        claimed = self._keys.store_for(signature.key_id).user or signature.key_id
-        await self._read_body(exchange, f"{claimed} at {exchange.address}")
-        parts = scope["raw_path"], scope["query_string"], scope["headers"], bytes(exchange.body)
-        signatures.verify(signature, SignedRequest(request.method, *parts), secret, time.time())
+        claimed_user = self._keys.store_for(signature.key_id).user or signature.key_id
+        await self._read_body(exchange, f"{claimed_user} at {exchange.address}")
+        request_parts = (
+            scope["raw_path"],
+            scope["query_string"],
+            scope["headers"],
+            bytes(exchange.body),
+        )
+        signatures.verify(
+            signature, SignedRequest(request.method, *request_parts), secret, time.time()
+        )
         return signature
 
     async def _read_body(self, exchange: _HttpExchange, account: str) -> None:

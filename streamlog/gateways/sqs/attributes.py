@@ -22,10 +22,10 @@ DEFAULT_MAX_RECEIVE_COUNT: Final = 10
 """The default of maxReceiveCount."""
 
 
-def _number_validator(least: int, most: int) -> AttributeRule:
+def _number_validator(minimum: int, maximum: int) -> AttributeRule:
     def rule(value: str) -> str:
-        if (number := parse_bounded_int(value, least, most)) is None:
-            raise ValueError(f"It must be from {least} to {most}")
+        if (number := parse_bounded_int(value, minimum, maximum)) is None:
+            raise ValueError(f"It must be from {minimum} to {maximum}")
         return str(number)
 
     return rule
@@ -144,16 +144,16 @@ def validate_attributes(
 
     An empty value means that the attribute is unset. Raises AwsError.
     """
-    found = {}
+    normalized_values = {}
     for name, value in requested_values.items():
         if name not in rules:
-            error = "InvalidAttributeName" if service == SQS else "InvalidParameter"
-            raise AwsError(error, f"Unknown Attribute {name:.300}.")
+            error_name = "InvalidAttributeName" if service == SQS else "InvalidParameter"
+            raise AwsError(error_name, f"Unknown Attribute {name:.300}.")
         try:
-            found[name] = rules[name](value)
+            normalized_values[name] = rules[name](value)
         except ValueError as refusal:
             raise AwsError(
                 "InvalidAttributeValue" if service == SQS else "InvalidParameter",
                 f"Invalid value for the parameter {name}: {value:.300}. {refusal}.",
             ) from None
-    return found
+    return normalized_values

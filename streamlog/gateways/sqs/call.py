@@ -92,45 +92,53 @@ class AwsCall:
             raise AwsError("NotFound", "Topic does not exist")
         return topic
 
-    def paginate(self, items: Mapping[str, T], size: int) -> tuple[list[T], str | None]:
+    def paginate(self, items_by_key: Mapping[str, T], page_size: int) -> tuple[list[T], str | None]:
         """Return one page of items, sorted by their unique keys, and the NextToken.
 
         The token holds the last key, so deleting an item between two pages skips no other item.
         """
         try:
-            after = urlsafe_b64decode(token := self.parameters.text("NextToken")).decode()
+            previous_page_key = urlsafe_b64decode(
+                token := self.parameters.text("NextToken")
+            ).decode()
         except ValueError:
             raise invalid_parameter(
                 "NextToken", token, "It must come from an earlier response"
             ) from None
-        keys = sorted(key for key in items if key > after)
-        following = urlsafe_b64encode(keys[size - 1].encode()).decode() if keys[size:] else None
-        return [items[key] for key in keys[:size]], following
+        keys = sorted(key for key in items_by_key if key > previous_page_key)
+        next_token = (
+            urlsafe_b64encode(keys[page_size - 1].encode()).decode() if keys[page_size:] else None
+        )
+        return [items_by_key[key] for key in keys[:page_size]], next_token
 
     def batch_entries(self, name: str = "Entries") -> dict[str, AwsParameters]:
         """Validate the entries of a batch request, and return them by id."""
         raw_entries = self.parameters.structures(name)
         entries = dict[str, AwsParameters]()
         if not raw_entries:
-            why = f"There should be at least one {self.action}RequestEntry in the request."
-            raise AwsError("EmptyBatchRequest", why)
+            error_message = (
+                f"There should be at least one {self.action}RequestEntry in the request."
+            )
+            raise AwsError("EmptyBatchRequest", error_message)
         if len(raw_entries) > BATCH_ENTRIES_MAX:
-            why = f"Maximum number of entries per request are 10. You have sent {len(raw_entries)}."
+            error_message = (
+                f"Maximum number of entries per request are 10. You have sent {len(raw_entries)}."
+            )
             if self.service == SNS:
-                why = "The batch request contains more entries than permissible."
-            raise AwsError("TooManyEntriesInBatchRequest", why)
+                error_message = "The batch request contains more entries than permissible."
+            raise AwsError("TooManyEntriesInBatchRequest", error_message)
         for entry in raw_entries:
-            if not re.fullmatch("[A-Za-z0-9_-]{1,80}", id_ := entry.text("Id")):
+            if not re.fullmatch("[A-Za-z0-9_-]{1,80}", entry_id := entry.text("Id")):
                 raise AwsError(
                     "InvalidBatchEntryId",
                     "A batch entry id can only contain alphanumeric characters, hyphens and"
                     " underscores. It can be at most 80 letters long.",
                 )
-            if entries.setdefault(id_, entry) is not entry:
-                why = f"Id {id_} repeated."
+            if entries.setdefault(entry_id, entry) is not entry:
+                error_message = f"Id {entry_id} repeated."
                 if self.service == SNS:
-                    why = "Two or more batch entries in the request have the same Id."
-                raise AwsError("BatchEntryIdsNotDistinct", why)
+                    error_message = "Two or more batch entries in the request have the same Id."
+                raise AwsError("BatchEntryIdsNotDistinct", error_message)
         return entries
 
     async def run_batch(
@@ -144,23 +152,25 @@ class AwsCall:
         `check` validates each entry, and `execute` gets the valid ones together.
         """
         outcomes: dict[str, ActionResult | Failure] = {}
-        checked = {}
-        for id_, entry in entries.items():
+        valid_entries = {}
+        for entry_id, entry in entries.items():
             try:
-                checked[id_] = check(entry)
+                valid_entries[entry_id] = check(entry)
             except AwsError as refusal:
-                outcomes[id_] = refusal
-        outcomes.update(zip(checked, await execute([*checked.values()]), strict=True))
-        successful = []
-        failed = []
-        for id_ in entries:
-            if isinstance(outcome := outcomes[id_], Failure):
+                outcomes[entry_id] = refusal
+        outcomes.update(zip(valid_entries, await execute([*valid_entries.values()]), strict=True))
+        successful_entries = []
+        failed_entries = []
+        for entry_id in entries:
+            if isinstance(outcome := outcomes[entry_id], Failure):
                 error = as_aws_error(outcome)
                 details = {"Code": error.code(self.service), "Message": error.message}
-                failed.append({"Id": id_, "SenderFault": error.status < 500, **details})
+                failed_entries.append(
+                    {"Id": entry_id, "SenderFault": error.status < 500, **details}
+                )
             else:
-                successful.append({"Id": id_, **outcome})
-        return {"Successful": successful, "Failed": failed}
+                successful_entries.append({"Id": entry_id, **outcome})
+        return {"Successful": successful_entries, "Failed": failed_entries}
 
 
 Action = Callable[[AwsCall], Awaitable[ActionResult]]
@@ -175,24 +185,24 @@ def only_result_or_raise(outcomes: Sequence[T | Failure]) -> T:
 
 def raise_first_failure(outcomes: Iterable[object]) -> None:
     """Raise the first failure among the outcomes, if there is one."""
-    for each in outcomes:
-        if isinstance(each, Failure):
-            raise each
+    for outcome in outcomes:
+        if isinstance(outcome, Failure):
+            raise outcome
 
 
-def check_batch_size(entries: Mapping[str, AwsParameters], body: str, most_bytes: int) -> None:
-    """Raise AwsError if the entries' bodies and attributes together exceed `most_bytes`."""
-    size = sum(len(each.text(body).encode()) for each in entries.values()) + sum(
-        len((name + each.text("DataType") + each.text("StringValue")).encode())
-        + len(each.text("BinaryValue").rstrip("=")) * 3 // 4
+def check_batch_size(
+    entries: Mapping[str, AwsParameters], body_parameter: str, max_bytes: int
+) -> None:
+    """Raise AwsError if the entries' bodies and attributes together exceed `max_bytes`."""
+    size_bytes = sum(len(entry.text(body_parameter).encode()) for entry in entries.values()) + sum(
+        len((name + attribute.text("DataType") + attribute.text("StringValue")).encode())
+        + len(attribute.text("BinaryValue").rstrip("=")) * 3 // 4
         for entry in entries.values()
-        for name, each in entry.structure_map("MessageAttributes").items()
+        for name, attribute in entry.structure_map("MessageAttributes").items()
     )
-    if size > most_bytes:
-        why = (
-            f"Batch requests cannot be longer than {most_bytes} bytes. You have sent {size} bytes."
-        )
-        raise AwsError("BatchRequestTooLong", why)
+    if size_bytes > max_bytes:
+        error_message = f"Batch requests cannot be longer than {max_bytes} bytes. You have sent {size_bytes} bytes."
+        raise AwsError("BatchRequestTooLong", error_message)
 
 
 def tag_labels(tags: Mapping[str, str | None]) -> dict[str, str | None]:

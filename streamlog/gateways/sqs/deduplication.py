@@ -62,12 +62,17 @@ def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
 
 def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoch]:
     """Return the past deduplication epochs whose messages may still have duplicates, oldest first."""
-    stored = _STORED_EPOCH.findall(resource.description.labels.get(_EARLIER_EPOCHS_LABEL, ""))
+    stored_epochs = _STORED_EPOCH.findall(
+        resource.description.labels.get(_EARLIER_EPOCHS_LABEL, "")
+    )
     epochs = [
-        DeduplicationEpoch(name, flag == "1", int(end), int(ms)) for name, flag, end, ms in stored
+        DeduplicationEpoch(name, per_group_flag == "1", int(end_offset), int(ended_ms))
+        for name, per_group_flag, end_offset, ended_ms in stored_epochs
     ]
-    recent = [each for each in epochs if now_ms - each.ended_ms < WINDOW_MS + CLOCK_MARGIN_MS]
-    return recent[-EARLIER_EPOCHS_MAX:]
+    recent_epochs = [
+        epoch for epoch in epochs if now_ms - epoch.ended_ms < WINDOW_MS + CLOCK_MARGIN_MS
+    ]
+    return recent_epochs[-EARLIER_EPOCHS_MAX:]
 
 
 def changes_deduplication_scope(
@@ -82,8 +87,10 @@ def changes_deduplication_scope(
     if all((scope == "messagegroup") == is_per_group for scope in scopes):
         return False
     if len(earlier_epochs(resource, now_ms)) >= EARLIER_EPOCHS_MAX:
-        why = f"The deduplication scope can change {EARLIER_EPOCHS_MAX} times in six minutes."
-        raise AwsError("RequestThrottled", why)
+        error_message = (
+            f"The deduplication scope can change {EARLIER_EPOCHS_MAX} times in six minutes."
+        )
+        raise AwsError("RequestThrottled", error_message)
     return True
 
 
@@ -92,12 +99,12 @@ def labels_for_next_epoch(resource: AwsResource, end_offset: int, now_ms: int) -
 
     New messages are still checked for duplicates among those below `end_offset`.
     """
-    ended = current_epoch(resource)._replace(end_offset=end_offset, ended_ms=now_ms)
-    texts = (
-        f"{each.name},{each.is_per_group:d},{each.end_offset},{each.ended_ms}"
-        for each in (*earlier_epochs(resource, now_ms), ended)
+    ended_epoch = current_epoch(resource)._replace(end_offset=end_offset, ended_ms=now_ms)
+    epoch_texts = (
+        f"{epoch.name},{epoch.is_per_group:d},{epoch.end_offset},{epoch.ended_ms}"
+        for epoch in (*earlier_epochs(resource, now_ms), ended_epoch)
     )
-    return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: " ".join(texts)}
+    return {_CURRENT_EPOCH_LABEL: token_hex(4), _EARLIER_EPOCHS_LABEL: " ".join(epoch_texts)}
 
 
 def labels_to_reset_deduplication() -> LabelChanges:

@@ -75,8 +75,8 @@ class AwsError(Exception):
 
 def invalid_parameter(name: str, value: object, reason: str) -> AwsError:
     """Return the error for a parameter with an invalid value."""
-    why = f"Value {value!s:.300} for parameter {name} is invalid. Reason: {reason}."
-    return AwsError("InvalidParameterValue", why)
+    error_message = f"Value {value!s:.300} for parameter {name} is invalid. Reason: {reason}."
+    return AwsError("InvalidParameterValue", error_message)
 
 
 def missing_parameter(name: str) -> AwsError:

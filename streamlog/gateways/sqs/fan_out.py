@@ -72,23 +72,23 @@ class SnsFanOut:
         self._stores_with_running_sweep: set[ResourceStore] = set()
 
     async def deliver_published(
-        self, topic: AwsResource, to: Iterable[SnsSubscription], end_offset: int
+        self, topic: AwsResource, subscriptions: Iterable[SnsSubscription], end_offset: int
     ) -> None:
-        """Start delivering a topic's messages below `end_offset` to the subscriptions in `to`.
+        """Start delivering a topic's messages below `end_offset` to the subscriptions in `subscriptions`.
 
         Wait up to PUBLISH_WAIT_S for the deliveries, which then continue in the background.
         """
-        deliverers = [self._deliverer_for(topic, each) for each in to]
-        for each in deliverers:
-            self._start_delivery(each, end_offset)
+        deliverers = [self._deliverer_for(topic, subscription) for subscription in subscriptions]
+        for deliverer in deliverers:
+            self._start_delivery(deliverer, end_offset)
         try:
             async with asyncio.timeout(PUBLISH_WAIT_S):
-                for each in deliverers:
-                    if not (each.is_lagging or each.problem):
-                        await each.wait_until_delivered(end_offset)
+                for deliverer in deliverers:
+                    if not (deliverer.is_lagging or deliverer.problem):
+                        await deliverer.wait_until_delivered(end_offset)
         except TimeoutError:
-            for each in deliverers:
-                each.is_lagging |= each.is_running and each.position < end_offset
+            for deliverer in deliverers:
+                deliverer.is_lagging |= deliverer.is_running and deliverer.position < end_offset
 
     def mark_changed(self, topic: AwsResource) -> None:
         """Make the next periodic scan examine this topic, because a subscription may have a new owner."""
@@ -124,8 +124,8 @@ class SnsFanOut:
             store = await deliverer.owner_store()
             await store.check_may_read(topic)
             await store.check_may_send(subscription.destinations)
-            held = deliverer.save_denied_reason or deliverer.problem
-            return held or await destination_problem(store, topic, subscription)
+            known_problem = deliverer.save_denied_reason or deliverer.problem
+            return known_problem or await destination_problem(store, topic, subscription)
         except (DeliveryBlocked, ClientError) as error:
             return str(error)
 
@@ -135,20 +135,27 @@ class SnsFanOut:
         The scan runs under each user's login, because the gateway has no login of its own.
         """
         while True:
-            for store in {each.user: each for each in await self._keys.accepted_stores()}.values():
+            for store in {
+                accepted_store.user: accepted_store
+                for accepted_store in await self._keys.accepted_stores()
+            }.values():
                 if store not in self._stores_with_running_sweep:
                     self._stores_with_running_sweep.add(store)
                     self._tasks.start(self._sweep_topics_of_login(store))
                     await asyncio.sleep(USER_GAP_S)
             await asyncio.sleep(SWEEP_INTERVAL_S)
-            since_s = time.monotonic() - TOPIC_IDLE_S
+            idle_cutoff_s = time.monotonic() - TOPIC_IDLE_S
             self._topics = {
-                k: each for k, each in self._topics.items() if each.listed_at_s > since_s
+                topic_name: topic_state
+                for topic_name, topic_state in self._topics.items()
+                if topic_state.listed_at_s > idle_cutoff_s
             }
 
     async def save_all_positions(self) -> None:
         """Save every subscription's delivery offset, so that the next gateway delivers nothing twice."""
-        await asyncio.gather(*(self._save_positions(each) for each in self._topics.values()))
+        await asyncio.gather(
+            *(self._save_positions(topic_state) for topic_state in self._topics.values())
+        )
 
     async def _sweep_topics_of_login(self, store: ResourceStore) -> None:
         try:
@@ -163,11 +170,13 @@ class SnsFanOut:
             self._stores_with_running_sweep.discard(store)
 
     async def _sweep_topic(self, store: ResourceStore, name: str, end_offset: int) -> None:
-        state = end_offset, self._keys.version
-        if known := self._topics.get(name):
-            known.listed_at_s = time.monotonic()
-            if known.listed_at_s - known.swept_at_s < (
-                TOPIC_IDLE_S if known.idle_fingerprint == state else SWEEP_INTERVAL_S / 2
+        fingerprint = end_offset, self._keys.version
+        if topic_state := self._topics.get(name):
+            topic_state.listed_at_s = time.monotonic()
+            if topic_state.listed_at_s - topic_state.swept_at_s < (
+                TOPIC_IDLE_S
+                if topic_state.idle_fingerprint == fingerprint
+                else SWEEP_INTERVAL_S / 2
             ):
                 return
         if (topic := await store.describe(name)) is None:
@@ -176,63 +185,78 @@ class SnsFanOut:
             with suppress(PermissionDenied):  # The sweep of another user may be allowed to.
                 await store.alter(topic, labels)
                 labels = {}
-        known = self._topic_state(topic)
+        topic_state = self._topic_state(topic)
         subscriptions = subscriptions_of(topic)
-        confirmed = [each for each in subscriptions.values() if not each.is_pending]
-        for id_, each in [*known.deliverers.items()]:
-            if id_ not in subscriptions and each.topic.described_at_s < topic.described_at_s:
-                del known.deliverers[id_]
-        known.swept_at_s = time.monotonic()
-        known.idle_fingerprint = state
-        for subscription in confirmed:
+        confirmed_subscriptions = [
+            subscription for subscription in subscriptions.values() if not subscription.is_pending
+        ]
+        for subscription_id, existing_deliverer in [*topic_state.deliverers.items()]:
+            if (
+                subscription_id not in subscriptions
+                and existing_deliverer.topic.described_at_s < topic.described_at_s
+            ):
+                del topic_state.deliverers[subscription_id]
+        topic_state.swept_at_s = time.monotonic()
+        topic_state.idle_fingerprint = fingerprint
+        for subscription in confirmed_subscriptions:
             deliverer = self._deliverer_for(topic, subscription)
             if subscription.owner or await self._keys.stores_of_owner(""):
                 self._start_delivery(deliverer, end_offset)
                 if subscription.position < end_offset:
-                    known.idle_fingerprint = None
-        if not await self._save_positions(known):
-            known.idle_fingerprint = None
+                    topic_state.idle_fingerprint = None
+        if not await self._save_positions(topic_state):
+            topic_state.idle_fingerprint = None
         if labels:
-            known.swept_at_s = -TOPIC_IDLE_S
+            topic_state.swept_at_s = -TOPIC_IDLE_S
 
     async def _save_positions(self, topic: _TopicState) -> bool:
         """Save the delivery offsets of a topic's subscriptions, each with its owner's login.
 
         Return whether all were saved.
         """
-        by_store: dict[ResourceStore, list[SubscriptionDeliverer]] = {}
-        for each in [*topic.deliverers.values()]:
+        deliverers_by_store: dict[ResourceStore, list[SubscriptionDeliverer]] = {}
+        for deliverer in [*topic.deliverers.values()]:
             with suppress(DeliveryBlocked):
-                by_store.setdefault(await each.owner_store(), []).append(each)
+                deliverers_by_store.setdefault(await deliverer.owner_store(), []).append(deliverer)
         return all(
-            await asyncio.gather(*map(self._save_positions_with_login, by_store, by_store.values()))
+            await asyncio.gather(
+                *map(
+                    self._save_positions_with_login,
+                    deliverers_by_store,
+                    deliverers_by_store.values(),
+                )
+            )
         )
 
     async def _save_positions_with_login(
         self, store: ResourceStore, deliverers: list[SubscriptionDeliverer]
     ) -> bool:
-        labels = {k: v for each in deliverers for k, v in (await each.unsaved_labels()).items()}
+        labels = {
+            label: value
+            for deliverer in deliverers
+            for label, value in (await deliverer.unsaved_labels()).items()
+        }
         topic = deliverers[0].topic
-        denial = ""
+        denial_reason = ""
         try:
             if labels:
                 async with asyncio.timeout(SAVE_TIMEOUT_S):
                     await store.alter(topic, labels)
         except PermissionDenied as error:
-            denial = str(error)
+            denial_reason = str(error)
         except (ClientError, TimeoutError) as error:
             self._log.warn("positions_not_saved", topic.name, topic=topic.name, reason=str(error))
             return False
-        for each in deliverers:
-            each.save_denied_reason = denial
-        return not denial
+        for deliverer in deliverers:
+            deliverer.save_denied_reason = denial_reason
+        return not denial_reason
 
     def _topic_state(self, topic: AwsResource) -> _TopicState:
-        known = self._topics.get(topic.stored_name)
+        topic_state = self._topics.get(topic.stored_name)
         created_at_ms = topic.description.created_at_ms
-        if known is None or known.created_at_ms != created_at_ms:
-            known = self._topics[topic.stored_name] = _TopicState(created_at_ms)
-        return known
+        if topic_state is None or topic_state.created_at_ms != created_at_ms:
+            topic_state = self._topics[topic.stored_name] = _TopicState(created_at_ms)
+        return topic_state
 
     def _deliverer_for(
         self, topic: AwsResource, subscription: SnsSubscription

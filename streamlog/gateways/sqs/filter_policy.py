@@ -62,10 +62,12 @@ def attribute_values(attributes: Mapping[str, MessageAttribute]) -> dict[str, An
     def value(attribute: MessageAttribute) -> Any:
         if attribute.type.startswith("Number"):
             return float(attribute.text)
-        parsed = parse_json(attribute.text) if attribute.type == "String.Array" else None
-        return attribute.text if parsed is None else parsed
+        parsed_array = parse_json(attribute.text) if attribute.type == "String.Array" else None
+        return attribute.text if parsed_array is None else parsed_array
 
-    return {name: value(each) for name, each in attributes.items() if not each.is_binary}
+    return {
+        name: value(attribute) for name, attribute in attributes.items() if not attribute.is_binary
+    }
 
 
 def _compile_object(policy: object, on_body: bool, level: int, depth: int) -> _CompiledPolicy:
@@ -77,60 +79,66 @@ def _compile_object(policy: object, on_body: bool, level: int, depth: int) -> _C
         raise _invalid_policy_error(
             f"It must be made of objects with keys, at most {DEPTH_MAX} deep"
         )
-    parts = [_compile_key(key, wanted, on_body, level, depth) for key, wanted in policy.items()]
+    key_filters = [
+        _compile_key(key, key_policy, on_body, level, depth) for key, key_policy in policy.items()
+    ]
     return _CompiledPolicy(
-        lambda found: all(each.test(found) for each in parts),
-        sum(each.keys for each in parts),
-        prod(each.combinations for each in parts),
+        lambda content: all(key_filter.test(content) for key_filter in key_filters),
+        sum(key_filter.keys for key_filter in key_filters),
+        prod(key_filter.combinations for key_filter in key_filters),
     )
 
 
 def _compile_key(
-    key: str, wanted: object, on_body: bool, level: int, depth: int
+    key: str, key_policy: object, on_body: bool, level: int, depth: int
 ) -> _CompiledPolicy:
-    if key == "$or" and isinstance(wanted, list) and len(wanted) > 1:
-        choices = [_compile_object(each, on_body, level, depth + 1) for each in wanted]
+    if key == "$or" and isinstance(key_policy, list) and len(key_policy) > 1:
+        choices = [
+            _compile_object(alternative, on_body, level, depth + 1) for alternative in key_policy
+        ]
         return _CompiledPolicy(
-            lambda found: any(each.test(found) for each in choices),
-            max(each.keys for each in choices),
-            sum(each.combinations for each in choices),
+            lambda content: any(choice.test(content) for choice in choices),
+            max(choice.keys for choice in choices),
+            sum(choice.combinations for choice in choices),
         )
-    if isinstance(wanted, dict):
+    if isinstance(key_policy, dict):
         if not on_body:
             raise _invalid_policy_error(
                 "Filter policy scope MessageAttributes does not support nested filter policy"
             )
-        inner = _compile_object(wanted, on_body, level + 1, depth + 1)
-        return inner._replace(
-            test=lambda found: any(map(inner.test, _values_under_key(found, key)))
+        nested_filter = _compile_object(key_policy, on_body, level + 1, depth + 1)
+        return nested_filter._replace(
+            test=lambda content: any(map(nested_filter.test, _values_under_key(content, key)))
         )
-    if not isinstance(wanted, list) or not wanted:
+    if not isinstance(key_policy, list) or not key_policy:
         raise _invalid_policy_error(f'"{key:.100}" must be an object or an array that is not empty')
-    tests = list(map(_compile_condition, wanted))
+    tests = list(map(_compile_condition, key_policy))
     return _CompiledPolicy(
-        lambda found: any(test(each) for each in _values_under_key(found, key) for test in tests),
+        lambda content: any(
+            test(value) for value in _values_under_key(content, key) for test in tests
+        ),
         1,
         len(tests) * level,
     )
 
 
-def _values_under_key(found: object, key: str) -> Iterator[Any]:
+def _values_under_key(content: object, key: str) -> Iterator[Any]:
     """Yield the values under a key, flattening arrays of any depth."""
-    value = found.get(key, _ABSENT) if isinstance(found, dict) else _ABSENT
-    left = [_ABSENT if value == [] else value]
-    while left:
-        if isinstance(each := left.pop(), list):
-            left += each
+    value = content.get(key, _ABSENT) if isinstance(content, dict) else _ABSENT
+    pending_values = [_ABSENT if value == [] else value]
+    while pending_values:
+        if isinstance(element := pending_values.pop(), list):
+            pending_values += element
         else:
-            yield each
+            yield element
 
 
-def _compile_condition(wanted: object) -> FilterPredicate:
-    if not isinstance(wanted, dict):
-        return _compile_equality(wanted)
-    if len(wanted) != 1:
+def _compile_condition(condition: object) -> FilterPredicate:
+    if not isinstance(condition, dict):
+        return _compile_equality(condition)
+    if len(condition) != 1:
         raise _invalid_policy_error("A match expression must have one key")
-    ((name, operand),) = wanted.items()
+    ((name, operand),) = condition.items()
     if name == "exists":
         if not isinstance(operand, bool):
             raise _invalid_policy_error("exists match pattern must be either true or false.")
@@ -138,8 +146,8 @@ def _compile_condition(wanted: object) -> FilterPredicate:
     if name == "numeric":
         return _compile_numeric(operand)
     if name == "anything-but":
-        excluded = list(_compile_anything_but(operand))
-        return lambda value: _is_leaf(value) and not any(test(value) for test in excluded)
+        exclusion_tests = list(_compile_anything_but(operand))
+        return lambda value: _is_leaf(value) and not any(test(value) for test in exclusion_tests)
     return _compile_text_match(name, operand)
 
 
@@ -147,12 +155,12 @@ def _is_leaf(value: object) -> bool:
     return value is not _ABSENT and not isinstance(value, dict)
 
 
-def _compile_equality(wanted: object) -> FilterPredicate:
-    if _is_number(wanted):
-        return _compile_numeric(["=", wanted])
-    if isinstance(wanted, list | dict):
+def _compile_equality(expected_value: object) -> FilterPredicate:
+    if _is_number(expected_value):
+        return _compile_numeric(["=", expected_value])
+    if isinstance(expected_value, list | dict):
         raise _invalid_policy_error("Match value must be String, number, true, false, or null")
-    return lambda value: type(value) is type(wanted) and value == wanted
+    return lambda value: type(value) is type(expected_value) and value == expected_value
 
 
 def _compile_anything_but(operand: Any) -> Iterator[FilterPredicate]:
@@ -161,26 +169,28 @@ def _compile_anything_but(operand: Any) -> Iterator[FilterPredicate]:
     if isinstance(operand, dict):
         for name, texts in operand.items():
             yield from (
-                _compile_text_match(name, t)
-                for t in (texts if isinstance(texts, list) else [texts])
+                _compile_text_match(name, text)
+                for text in (texts if isinstance(texts, list) else [texts])
             )
     else:
         yield from map(_compile_equality, operand if isinstance(operand, list) else [operand])
 
 
 def _compile_text_match(name: str, operand: object) -> FilterPredicate:
-    makers: dict[str, Callable[[str], Callable[[str], object]]] = {
-        "prefix": lambda start: lambda text: text.startswith(start),
-        "suffix": lambda end: lambda text: text.endswith(end),
-        "equals-ignore-case": lambda other: lambda text: text.lower() == other.lower(),
+    test_factories: dict[str, Callable[[str], Callable[[str], object]]] = {
+        "prefix": lambda prefix: lambda text: text.startswith(prefix),
+        "suffix": lambda suffix: lambda text: text.endswith(suffix),
+        "equals-ignore-case": lambda expected_text: (
+            lambda text: text.lower() == expected_text.lower()
+        ),
         "wildcard": _compile_wildcard,
         "cidr": _compile_cidr,
     }
-    if name not in makers:
+    if name not in test_factories:
         raise _invalid_policy_error(f"Unrecognized match type {name:.100}")
     if not isinstance(operand, str):
         raise _invalid_policy_error(f"{name} match pattern must be a string")
-    test = makers[name](operand)
+    test = test_factories[name](operand)
     return lambda value: isinstance(value, str) and bool(test(value))
 
 
@@ -214,8 +224,8 @@ def _compile_numeric(operand: Any) -> FilterPredicate:
     match operand:
         case [str(sign), bound] if sign in _COMPARISONS:
             bounds = [(sign, bound)]
-        case [">" | ">=" as above, least, "<" | "<=" as below, most]:
-            bounds = [(above, least), (below, most)]
+        case [">" | ">=" as lower_operator, lower_bound, "<" | "<=" as upper_operator, upper_bound]:
+            bounds = [(lower_operator, lower_bound), (upper_operator, upper_bound)]
         case _:
             raise _invalid_policy_error(
                 'numeric must be like ["=", 5], ["<", 5] or [">", 0, "<=", 5]'
@@ -236,5 +246,5 @@ def _is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _invalid_policy_error(why: str) -> AwsError:
-    return AwsError("InvalidParameter", f"Invalid parameter: FilterPolicy: {why}")
+def _invalid_policy_error(reason: str) -> AwsError:
+    return AwsError("InvalidParameter", f"Invalid parameter: FilterPolicy: {reason}")

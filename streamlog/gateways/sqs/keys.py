@@ -25,12 +25,12 @@ _KEY: Final = re.compile(f"{API_KEY_PREFIX}([0-9a-f]{{16}})_[0-9a-f]+")
 def read_keys(path: Path) -> dict[str, str]:
     """Return the file's API keys by id. Raises ValueError, whose text never quotes the file."""
     keys = {}
-    for number, line in enumerate(read_secrets_file("the keys file", path).splitlines(), 1):
-        if found := _KEY.fullmatch(text := line.partition("#")[0].strip()):
-            keys[found[1]] = text
+    for line_number, line in enumerate(read_secrets_file("the keys file", path).splitlines(), 1):
+        if match := _KEY.fullmatch(text := line.partition("#")[0].strip()):
+            keys[match[1]] = text
         elif text:
             raise ValueError(
-                f"line {number} of {path} is not one API key of the form {API_KEY_PREFIX}ID_SECRET"
+                f"line {line_number} of {path} is not one API key of the form {API_KEY_PREFIX}ID_SECRET"
             )
     return keys
 
@@ -58,8 +58,8 @@ class GatewayKeys:
     def secret_of(self, key_id: str) -> str:
         """Return the API key with this id. Raises AwsError if the file has no such key."""
         if key_id not in self._secrets:
-            why = "The gateway's keys file has no such key. The access key id is the ID of slk_ID_SECRET."
-            raise AwsError("InvalidClientTokenId", why)
+            error_message = "The gateway's keys file has no such key. The access key id is the ID of slk_ID_SECRET."
+            raise AwsError("InvalidClientTokenId", error_message)
         return self._secrets[key_id]
 
     def store_for(self, key_id: str) -> ResourceStore:
@@ -77,7 +77,8 @@ class GatewayKeys:
     async def accepted_stores(self) -> list[ResourceStore]:
         """Return a `ResourceStore` for each API key that the cluster accepts, in the file's order."""
         stores = [
-            self.store_for(each) for each in (self._secrets if self.verifies_signatures else [""])
+            self.store_for(key_id)
+            for key_id in (self._secrets if self.verifies_signatures else [""])
         ]
         for store in stores:
             if store.user is None and time.monotonic() >= store.login_retry_at_s:
@@ -86,16 +87,18 @@ class GatewayKeys:
                         if time.monotonic() >= store.login_retry_at_s:
                             await store.identify_user()
                             self.version += 1
-        return [each for each in stores if each.user is not None]
+        return [store for store in stores if store.user is not None]
 
     async def stores_of_owner(self, owner: str) -> list[ResourceStore]:
         """Return a `ResourceStore` for each valid API key of the principal `owner`.
 
         A gateway without keys has one login for all callers, which is also returned for an empty `owner`.
         """
-        logins = await self.accepted_stores()
+        stores = await self.accepted_stores()
         return [
-            each for each in logins if each.user == owner or not (owner or self.verifies_signatures)
+            store
+            for store in stores
+            if store.user == owner or not (owner or self.verifies_signatures)
         ]
 
     async def check_cluster_access(self) -> None:

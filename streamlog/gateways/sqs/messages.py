@@ -69,17 +69,23 @@ class AwsMessage:
     def size_bytes(self) -> int:
         """The size of the body and the attributes, as AWS counts it."""
         attributes = self.attributes.items()
-        return len(self.body) + sum(len(n) + len(a.type) + len(a.value) for n, a in attributes)
+        return len(self.body) + sum(
+            len(name) + len(attribute.type) + len(attribute.value) for name, attribute in attributes
+        )
 
     def headers(self) -> list[tuple[str, bytes]]:
         """Return the headers of the record that stores this message."""
-        types = {name: each.type for name, each in self.attributes.items() if each.type != "String"}
-        system = {**self.system, "types": json.dumps(types) if types else ""}
+        types = {
+            name: attribute.type
+            for name, attribute in self.attributes.items()
+            if attribute.type != "String"
+        }
+        system_attributes = {**self.system, "types": json.dumps(types) if types else ""}
         return [
-            *((name, each.value) for name, each in self.attributes.items()),
+            *((name, attribute.value) for name, attribute in self.attributes.items()),
             *(
                 (_SYSTEM_HEADER_PREFIX + name, text.encode())
-                for name, text in system.items()
+                for name, text in system_attributes.items()
                 if text
             ),
         ]
@@ -99,30 +105,37 @@ class StoredAwsMessage(NamedTuple):
 def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMessage:
     """Decode a record as an SQS or SNS message, even if a native client wrote it."""
     headers = {name: value for name, value in record.headers if value is not None}
-    system = {
+    system_attributes = {
         name.removeprefix(_SYSTEM_HEADER_PREFIX): value.decode(errors="replace")
         for name, value in headers.items()
         if name.startswith(_SYSTEM_HEADER_PREFIX)
     }
-    types = parse_json(system.pop("types", "{}"))
+    types = parse_json(system_attributes.pop("types", "{}"))
     attributes = {
         name: _attribute_from_header(types.get(name) if isinstance(types, dict) else None, value)
         for name, value in headers.items()
         if value and _is_attribute_name(name)
     }
-    source = headers.get(QUEUE_HEADER, b"").decode(errors="replace")
-    origin = parse_dead_letter_origin(record.headers, source)
-    first = origin or record
-    mark = system.get("MessageDeduplicationId") or str(first.timestamp_ms)
-    id_ = system.get("MessageId") or deterministic_uuid(
-        first.topic, first.partition, first.offset, mark
+    source_queue = headers.get(QUEUE_HEADER, b"").decode(errors="replace")
+    origin = parse_dead_letter_origin(record.headers, source_queue)
+    original_record = origin or record
+    id_salt = system_attributes.get("MessageDeduplicationId") or str(original_record.timestamp_ms)
+    message_id = system_attributes.get("MessageId") or deterministic_uuid(
+        original_record.topic, original_record.partition, original_record.offset, id_salt
     )
-    sent_ms = parse_bounded_int(system.get("SentTimestamp"), 0, 1 << 47) or first.timestamp_ms
-    message = AwsMessage(record.value or b"", attributes, record.key or b"", system)
+    sent_ms = (
+        parse_bounded_int(system_attributes.get("SentTimestamp"), 0, 1 << 47)
+        or original_record.timestamp_ms
+    )
+    message = AwsMessage(record.value or b"", attributes, record.key or b"", system_attributes)
     if origin is None:
-        return StoredAwsMessage(message, id_, sent_ms, "", 0)
+        return StoredAwsMessage(message, message_id, sent_ms, "", 0)
     return StoredAwsMessage(
-        message, id_, record.timestamp_ms if is_fifo else sent_ms, source, origin.attempts
+        message,
+        message_id,
+        record.timestamp_ms if is_fifo else sent_ms,
+        source_queue,
+        origin.attempts,
     )
 
 
@@ -144,10 +157,10 @@ def as_text(value: bytes) -> str | None:
 
 
 def _attribute_from_header(type_: object, value: bytes) -> MessageAttribute:
-    found = MessageAttribute(
+    attribute = MessageAttribute(
         type_ if isinstance(type_, str) and _TYPE.fullmatch(type_) else "String", value
     )
-    return found if found.is_binary or as_text(value) else MessageAttribute("Binary", value)
+    return attribute if attribute.is_binary or as_text(value) else MessageAttribute("Binary", value)
 
 
 def _is_attribute_name(name: str) -> bool:
@@ -159,34 +172,41 @@ def _is_attribute_name(name: str) -> bool:
 
 
 def parse_message_attributes(
-    parameters: AwsParameters, most: int, bad_number: str
+    parameters: AwsParameters, max_attribute_count: int, number_error_name: str
 ) -> dict[str, MessageAttribute]:
-    """Validate and return a request's MessageAttributes, of which there may be `most`.
+    """Validate and return a request's MessageAttributes, of which there may be `max_attribute_count`.
 
-    Raises AwsError. `bad_number` is the error's name for an invalid Number, which differs between SQS
+    Raises AwsError. `number_error_name` is the error's name for an invalid Number, which differs between SQS
     and SNS.
     """
     raw_attributes = parameters.structure_map("MessageAttributes")
-    if len(raw_attributes) > most:
-        why = f"Number of message attributes [{len(raw_attributes)}] exceeds the allowed maximum [{most}]."
-        raise AwsError("InvalidParameterValue", why)
-    return {name: _parse_attribute(name, each, bad_number) for name, each in raw_attributes.items()}
+    if len(raw_attributes) > max_attribute_count:
+        error_message = f"Number of message attributes [{len(raw_attributes)}] exceeds the allowed maximum [{max_attribute_count}]."
+        raise AwsError("InvalidParameterValue", error_message)
+    return {
+        name: _parse_attribute(name, raw_attribute, number_error_name)
+        for name, raw_attribute in raw_attributes.items()
+    }
 
 
-def _parse_attribute(name: str, parameters: AwsParameters, bad_number: str) -> MessageAttribute:
+def _parse_attribute(
+    name: str, parameters: AwsParameters, number_error_name: str
+) -> MessageAttribute:
     if not _is_attribute_name(name):
-        why = (
+        error_message = (
             "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.)"
             " characters."
             if re.search("[^A-Za-z0-9_.-]", name)
             else "It may have at most 256 characters, periods only between words, and none of the prefixes"
             f" {', '.join(_RESERVED_PREFIXES)}"
         )
-        why = f"The message attribute name '{name:.300}' is invalid. {why}"
-        raise AwsError("InvalidParameterValue", why)
+        error_message = f"The message attribute name '{name:.300}' is invalid. {error_message}"
+        raise AwsError("InvalidParameterValue", error_message)
     if parameters.text_list("StringListValues") or parameters.text_list("BinaryListValues"):
-        why = f"The message attribute '{name}' has a list of values, which is not supported."
-        raise AwsError("UnsupportedOperation", why)
+        error_message = (
+            f"The message attribute '{name}' has a list of values, which is not supported."
+        )
+        raise AwsError("UnsupportedOperation", error_message)
     attribute = MessageAttribute(
         parameters.text("DataType"), parameters.text("StringValue").encode()
     )
@@ -197,31 +217,31 @@ def _parse_attribute(name: str, parameters: AwsParameters, bad_number: str) -> M
                 attribute.type, b64decode(parameters.text("BinaryValue"), validate=True)
             )
     if not _TYPE.fullmatch(attribute.type):
-        why = (
+        error_message = (
             "has an invalid message attribute type, the set of supported type prefixes is Binary,"
             " Number, and String"
         )
     elif not attribute.value:
-        why = f"must contain a non-empty value of type '{attribute.type}'"
+        error_message = f"must contain a non-empty value of type '{attribute.type}'"
     elif not (attribute.is_binary or as_text(attribute.value)):
-        why = "has characters that XML does not allow"
+        error_message = "has characters that XML does not allow"
     elif attribute.type.startswith("Number") and not _is_number(attribute.text):
         raise AwsError(
-            bad_number,
+            number_error_name,
             f"The message attribute '{name}' is not a number: {attribute.text:.100}. A number is 0, or has"
             f" up to {NUMBER_DIGITS_MAX} significant digits and a magnitude from 1e-128 to 1e126.",
         )
     else:
         return attribute
-    raise AwsError("InvalidParameterValue", f"The message attribute '{name}' {why}.")
+    raise AwsError("InvalidParameterValue", f"The message attribute '{name}' {error_message}.")
 
 
 def _is_number(text: str) -> bool:
     if not _NUMBER.fullmatch(text):
         return False
-    number, (least, most) = Decimal(text).copy_abs(), _NUMBER_RANGE
+    number, (minimum, maximum) = Decimal(text).copy_abs(), _NUMBER_RANGE
     digits = "".join(map(str, number.as_tuple().digits)).strip("0")
-    return not number or (len(digits) <= NUMBER_DIGITS_MAX and least <= number <= most)
+    return not number or (len(digits) <= NUMBER_DIGITS_MAX and minimum <= number <= maximum)
 
 
 def validated_fifo_id(parameters: AwsParameters, name: str) -> str:
@@ -244,11 +264,11 @@ def md5_of_attributes(attributes: Mapping[str, MessageAttribute]) -> str | None:
     def sized(data: bytes) -> bytes:
         return len(data).to_bytes(4) + data
 
-    parts = (
+    encoded_attributes = (
         sized(name.encode())
-        + sized(each.type.encode())
-        + bytes([1 + each.is_binary])
-        + sized(each.value)
-        for name, each in sorted(attributes.items())
+        + sized(attribute.type.encode())
+        + bytes([1 + attribute.is_binary])
+        + sized(attribute.value)
+        for name, attribute in sorted(attributes.items())
     )
-    return md5_of(b"".join(parts)) if attributes else None
+    return md5_of(b"".join(encoded_attributes)) if attributes else None

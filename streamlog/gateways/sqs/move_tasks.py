@@ -52,18 +52,21 @@ _NO_REPORT_REASON: Final = (
 def _tasks_of_queue(call: AwsCall, source: AwsResource) -> dict[str, dict[str, Any]]:
     """Return the status of a dead-letter queue's message move tasks by id, newest first."""
     reports = sorted(source.labels_with_prefix(_TASK_LABEL_PREFIX).items(), reverse=True)
-    unsaved = call.move_tasks.unsaved_reports
-    tasks = {id_: json.loads(unsaved.get((source.name, id_), text)) for id_, text in reports}
-    for id_, task in tasks.items():
+    unsaved_reports = call.move_tasks.unsaved_reports
+    tasks = {
+        task_id: json.loads(unsaved_reports.get((source.name, task_id), text))
+        for task_id, text in reports
+    }
+    for task_id, task in tasks.items():
         is_silent = now_ms() - task.pop("reported_ms") > REPORT_TIMEOUT_MS
         if task["Status"] != "RUNNING":
             continue
         if is_silent:
             task.update(Status="FAILED", FailureReason=_NO_REPORT_REASON)
-        elif id_ in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
+        elif task_id in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
             task["Status"] = "CANCELLING"
         else:
-            task["TaskHandle"] = f"{source.name}:{id_}"
+            task["TaskHandle"] = f"{source.name}:{task_id}"
     return tasks
 
 
@@ -112,7 +115,7 @@ class _MoveTask:
         """Move messages at the task's rate until none are left, and return "COMPLETED" or "CANCELLED"."""
         task = self._status_report
         reported_s = time.monotonic()
-        per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
+        messages_per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
         was_idle = False
         while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
             began_s = time.monotonic()
@@ -123,21 +126,25 @@ class _MoveTask:
                     return "CANCELLED"
                 self._source_queue = source
                 await self.save_report()
-            found = await receive(
-                self._store, self._source_queue, per_second // 10 or 1, 0, REPORT_TIMEOUT_MS
+            received_messages = await receive(
+                self._store,
+                self._source_queue,
+                messages_per_second // 10 or 1,
+                0,
+                REPORT_TIMEOUT_MS,
             )
-            if moved := await self._move_old_messages(found):
+            if moved_count := await self._move_old_messages(received_messages):
                 was_idle = False
-                await asyncio.sleep(began_s + moved / per_second - time.monotonic())
+                await asyncio.sleep(began_s + moved_count / messages_per_second - time.monotonic())
                 continue
             # Another receiver may take or return a message between two calls, so look twice.
-            is_idle = await self._has_no_old_messages(has_newer=bool(found))
+            is_idle = await self._has_no_old_messages(has_newer=bool(received_messages))
             if is_idle and was_idle:
                 return "COMPLETED"
             was_idle = is_idle
             await asyncio.sleep(0 if is_idle else IN_FLIGHT_PAUSE_S)
-        why = "Messages were still in flight after 36 hours. Start another task."
-        raise AwsError("MessagesInFlight", why)
+        error_message = "Messages were still in flight after 36 hours. Start another task."
+        raise AwsError("MessagesInFlight", error_message)
 
     async def _has_no_old_messages(self, *, has_newer: bool) -> bool:
         """Return whether the queue has no message left that predates the task, not even in flight.
@@ -148,104 +155,119 @@ class _MoveTask:
         """
         if (source := await self._store.find(SQS, self._source_queue.name)) is None:
             raise no_queue_error()
-        hidden = source.description.leased + source.description.delayed
-        return not hidden and (has_newer or not visible_message_count(source))
+        invisible_count = source.description.leased + source.description.delayed
+        return not invisible_count and (has_newer or not visible_message_count(source))
 
-    async def _move_old_messages(self, found: list[ReceivedSqsMessage]) -> int:
+    async def _move_old_messages(self, received_messages: list[ReceivedSqsMessage]) -> int:
         """Move the received messages that predate the task, and return how many they are.
 
         Later messages are released back to the queue.
         """
-        old = [(each, decoded) for each, decoded in found if each.record.offset < self._end_offset]
-        left = [each for each, _ in found if each.record.offset >= self._end_offset]
+        old_messages = [
+            (delivery, stored_message)
+            for delivery, stored_message in received_messages
+            if delivery.record.offset < self._end_offset
+        ]
+        deliveries_to_release = [
+            delivery
+            for delivery, _ in received_messages
+            if delivery.record.offset >= self._end_offset
+        ]
         try:
-            await self._move_messages(old)
+            await self._move_messages(old_messages)
         except (AwsError, ClientError):
-            left = [each for each, _ in found]
+            deliveries_to_release = [delivery for delivery, _ in received_messages]
             raise
         finally:
             await self._store.receipts.release(
-                self._source_queue.stored_name, [d.receipt for d in left]
+                self._source_queue.stored_name,
+                [delivery.receipt for delivery in deliveries_to_release],
             )
-        return len(old)
+        return len(old_messages)
 
-    async def _move_messages(self, found: list[ReceivedSqsMessage]) -> None:
-        for name, together in groupby(found, self._destination_of):
-            part = list(together)
-            if (queue := await self._store.find(SQS, name, cached=True)) is None:
-                error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
-                _, first = part[0]
-                raise AwsError(error, f"Message {first.id} has no queue to go to.")
-            copies = [(_moved_copy(queue, each), None) for each in part]
+    async def _move_messages(self, received_messages: list[ReceivedSqsMessage]) -> None:
+        for queue_name, same_destination_run in groupby(received_messages, self._destination_of):
+            batch = list(same_destination_run)
+            if (queue := await self._store.find(SQS, queue_name, cached=True)) is None:
+                error_name = "QueueDoesNotExist" if queue_name else "CouldNotDetermineMessageSource"
+                _, first_message = batch[0]
+                raise AwsError(error_name, f"Message {first_message.id} has no queue to go to.")
+            copies = [(_moved_copy(queue, received_message), None) for received_message in batch]
             # A FIFO message must not be stored if the one before it has failed.
-            for step in ([each] for each in copies) if queue.is_fifo else [copies]:
-                raise_first_failure(await self._store.writer.send(queue, step))
+            for send_batch in (
+                ([message_copy] for message_copy in copies) if queue.is_fifo else [copies]
+            ):
+                raise_first_failure(await self._store.writer.send(queue, send_batch))
             await self._store.receipts.ack(
-                self._source_queue.stored_name, [d.receipt for d, _ in part]
+                self._source_queue.stored_name, [delivery.receipt for delivery, _ in batch]
             )
-            self._status_report[_MOVED_FIELD] += len(part)
+            self._status_report[_MOVED_FIELD] += len(batch)
 
-    def _destination_of(self, received: ReceivedSqsMessage) -> str:
+    def _destination_of(self, received_message: ReceivedSqsMessage) -> str:
         """Return the name of the queue to which a dead letter should move, or "" if there is none.
 
         The default is the queue that its header names as its origin. That must really use this
         dead-letter queue, because any writer to the topic could forge the header.
         """
-        _, decoded = received
-        origin = decoded.source_queue.removeprefix(f"{SQS}.")
+        _, stored_message = received_message
+        origin = stored_message.source_queue.removeprefix(f"{SQS}.")
         requested_queue = name_in_arn(SQS, self._status_report["DestinationArn"])
         return requested_queue or (origin if origin in self._origin_queues else "")
 
 
-def _moved_copy(to: AwsResource, received: ReceivedSqsMessage) -> AwsMessage:
+def _moved_copy(destination_queue: AwsResource, received_message: ReceivedSqsMessage) -> AwsMessage:
     """Return the copy of a dead letter to send to the queue that it moves to.
 
     For a FIFO queue, the copy's deduplication id differs from the original's, but is the same on every
     retry.
     """
-    delivery, decoded = received
+    delivery, stored_message = received_message
     record = delivery.record
-    message = decoded.message
-    system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
-    if to.is_fifo:
-        system["MessageDeduplicationId"] = deterministic_uuid(
-            decoded.id, record.topic, record.offset
+    message = stored_message.message
+    system_attributes = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
+    if destination_queue.is_fifo:
+        system_attributes["MessageDeduplicationId"] = deterministic_uuid(
+            stored_message.id, record.topic, record.offset
         )
-    return replace(message, system=system)
+    return replace(message, system=system_attributes)
 
 
 async def _queue_from_arn(call: AwsCall, parameter: str) -> AwsResource:
     if not (name := name_in_arn(SQS, arn := call.parameters.required_text(parameter))):
         raise invalid_parameter(parameter, arn, f"It must look like {call.arn(SQS, 'NAME')}")
     if (queue := await call.store.find(SQS, name)) is None:
-        why = f"The resource that you specified for the {parameter} parameter doesn't exist."
-        raise AwsError("ResourceNotFoundException", why)
+        error_message = (
+            f"The resource that you specified for the {parameter} parameter doesn't exist."
+        )
+        raise AwsError("ResourceNotFoundException", error_message)
     return queue
 
 
 async def _start_move_task(call: AwsCall) -> ActionResult:
     source = await _queue_from_arn(call, "SourceArn")
     parameters = call.parameters
-    if not (origins := await dead_letter_sources(call, source)):
+    if not (origin_queues := await dead_letter_sources(call, source)):
         raise invalid_parameter(
             "SourceArn", source.name, "It must be the dead-letter queue of a queue"
         )
-    if destination := parameters.text("DestinationArn"):
-        to = await _queue_from_arn(call, "DestinationArn")
-        if to.is_fifo != source.is_fifo or to.name == source.name:
+    if destination_arn := parameters.text("DestinationArn"):
+        destination_queue = await _queue_from_arn(call, "DestinationArn")
+        if destination_queue.is_fifo != source.is_fifo or destination_queue.name == source.name:
             raise invalid_parameter(
-                "DestinationArn", destination, "It must be another queue of the same type"
+                "DestinationArn", destination_arn, "It must be another queue of the same type"
             )
     await call.store.check_may_read(source)
-    if destination:
-        await call.store.check_may_send([name_in_arn(SQS, destination)])
+    if destination_arn:
+        await call.store.check_may_send([name_in_arn(SQS, destination_arn)])
     tasks = _tasks_of_queue(call, source)
-    if any(each["Status"] in ("RUNNING", "CANCELLING") for each in tasks.values()):
+    if any(
+        existing_task["Status"] in ("RUNNING", "CANCELLING") for existing_task in tasks.values()
+    ):
         raise invalid_parameter("SourceArn", source.name, "There is already a task running")
     task = {
         "Status": "RUNNING",
         "SourceArn": parameters.text("SourceArn"),
-        "DestinationArn": destination or None,
+        "DestinationArn": destination_arn or None,
         "MaxNumberOfMessagesPerSecond": parameters.number(
             "MaxNumberOfMessagesPerSecond", 1, PER_SECOND_MAX
         ),
@@ -255,23 +277,25 @@ async def _start_move_task(call: AwsCall) -> ActionResult:
         + source.description.leased
         + source.description.delayed,
     }
-    if old := [
-        prefix + id_
-        for id_ in [*tasks][TASKS_KEPT_MAX - 1 :]
+    if old_task_labels := [
+        prefix + task_id
+        for task_id in [*tasks][TASKS_KEPT_MAX - 1 :]
         for prefix in (_TASK_LABEL_PREFIX, _CANCEL_LABEL_PREFIX)
     ]:
-        await call.store.alter(source, dict.fromkeys(old))
-    move = _MoveTask(call, source, origins, task, await call.store.reader.find_offset(source))
-    running = call.move_tasks.running_task_limit
+        await call.store.alter(source, dict.fromkeys(old_task_labels))
+    move_task = _MoveTask(
+        call, source, origin_queues, task, await call.store.reader.find_offset(source)
+    )
+    task_limit = call.move_tasks.running_task_limit
     user = await call.store.identify_user()
-    if not running.may_take(user):
-        why = f"The gateway runs {running.used} move tasks{running.describe_user_share(user)}. Wait for one to end."
-        raise AwsError("RequestThrottled", why)
+    if not task_limit.may_take(user):
+        error_message = f"The gateway runs {task_limit.used} move tasks{task_limit.describe_user_share(user)}. Wait for one to end."
+        raise AwsError("RequestThrottled", error_message)
     with ExitStack() as share:
-        share.enter_context(running.holding(user))
-        await move.save_report()
-        call.tasks.start(move.run(share.pop_all()))
-    return {"TaskHandle": f"{source.name}:{move.id}"}
+        share.enter_context(task_limit.holding(user))
+        await move_task.save_report()
+        call.tasks.start(move_task.run(share.pop_all()))
+    return {"TaskHandle": f"{source.name}:{move_task.id}"}
 
 
 async def _list_move_tasks(call: AwsCall) -> ActionResult:

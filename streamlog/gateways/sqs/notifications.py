@@ -50,8 +50,14 @@ class SnsNotification:
     @classmethod
     def from_record(cls, topic: AwsResource, record: ConsumerRecord) -> SnsNotification:
         """Decode a record of an SNS topic as a notification, even if a native client wrote it."""
-        found = message_from_record(record, is_fifo=topic.is_fifo)
-        return cls(found.message, found.id, record.offset, record.timestamp_ms, topic.is_fifo)
+        stored_message = message_from_record(record, is_fifo=topic.is_fifo)
+        return cls(
+            stored_message.message,
+            stored_message.id,
+            record.offset,
+            record.timestamp_ms,
+            topic.is_fifo,
+        )
 
     def is_addressed_to(self, subscription: SnsSubscription) -> bool:
         """Return whether Publish listed this subscription as a recipient of the message."""
@@ -73,19 +79,24 @@ class SnsNotification:
     def envelope_copy(self) -> AwsMessage:
         """The message wrapped in SNS's JSON envelope, for a subscription without RawMessageDelivery."""
         message = self.message
-        attributes = {k: {"Type": v.type, "Value": v.text} for k, v in message.attributes.items()}
-        published = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=self.published_ms)
-        content = {
+        attributes = {
+            name: {"Type": attribute.type, "Value": attribute.text}
+            for name, attribute in message.attributes.items()
+        }
+        publish_time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=self.published_ms)
+        envelope = {
             "Type": "Notification",
             "MessageId": self.id,
             "SequenceNumber": self.is_fifo and sequence_number(self.offset),
             "TopicArn": message.system.get(TOPIC_ARN),
             "Subject": message.system.get("Subject"),
             "Message": message.body.decode(errors="replace"),
-            "Timestamp": f"{published:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z",
+            "Timestamp": f"{publish_time:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z",
             "MessageAttributes": attributes,
         }
-        body = json.dumps({k: v for k, v in content.items() if v}, ensure_ascii=False)
+        body = json.dumps(
+            {name: value for name, value in envelope.items() if value}, ensure_ascii=False
+        )
         return replace(self.raw_copy, body=body.encode(), attributes={})
 
 
@@ -97,21 +108,21 @@ def split_into_delivery_batches(
     The batches are delivered one after the other. So if a delivery fails, no later message of its group
     has been sent, and trying again cannot change the order.
     """
-    step = list[SnsNotification]()
-    groups = set[bytes]()
-    for each in notifications:
-        if each.is_fifo and each.message.group_id in groups:
-            yield step
-            step = []
-            groups = set()
-        step.append(each)
-        groups.add(each.message.group_id)
-    if step:
-        yield step
+    batch = list[SnsNotification]()
+    group_ids = set[bytes]()
+    for notification in notifications:
+        if notification.is_fifo and notification.message.group_id in group_ids:
+            yield batch
+            batch = []
+            group_ids = set()
+        batch.append(notification)
+        group_ids.add(notification.message.group_id)
+    if batch:
+        yield batch
 
 
 async def deliver_batch(
-    store: ResourceStore, subscription: SnsSubscription, step: Sequence[SnsNotification]
+    store: ResourceStore, subscription: SnsSubscription, batch: Sequence[SnsNotification]
 ) -> str:
     """Send a batch of notifications to a subscription's SQS queue, with the login of `store`.
 
@@ -120,34 +131,36 @@ async def deliver_batch(
     that says how many were dropped and why, or "" if none were. Raises ClientError.
     """
     is_raw = subscription.fields.get("RawMessageDelivery") == "true"
-    left = list(step)
+    pending_notifications = list(batch)
     causes = list[str]()
-    for name, title in _destinations_with_descriptions(subscription):
-        queue = await store.find(SQS, name, cached=True) if left else None
-        if queue is None or (queue.is_fifo and not left[0].is_fifo):
-            causes.append(_unusable_queue_text(title, queue))
+    for queue_name, queue_description in _destinations_with_descriptions(subscription):
+        queue = await store.find(SQS, queue_name, cached=True) if pending_notifications else None
+        if queue is None or (queue.is_fifo and not pending_notifications[0].is_fifo):
+            causes.append(_unusable_queue_text(queue_description, queue))
             continue
         sends = (
             store.writer.send_copy(
-                queue, each.raw_copy if is_raw else each.envelope_copy, each.copy_id(subscription)
+                queue,
+                notification.raw_copy if is_raw else notification.envelope_copy,
+                notification.copy_id(subscription),
             )
-            for each in left
+            for notification in pending_notifications
         )
-        outcomes = zip(left, await asyncio.gather(*sends), strict=True)
-        left = []
-        for each, error in outcomes:
+        outcomes = zip(pending_notifications, await asyncio.gather(*sends), strict=True)
+        pending_notifications = []
+        for notification, error in outcomes:
             if error and not _is_undeliverable(error):
                 raise error
             if error:
-                left.append(each)
-                too_large = f"The copy is too large for the {title}."
+                pending_notifications.append(notification)
+                too_large_cause = f"The copy is too large for the {queue_description}."
                 causes.append(
-                    too_large
+                    too_large_cause
                     if error.reason in _TOO_LARGE_REASONS
-                    else _unusable_queue_text(title, None)
+                    else _unusable_queue_text(queue_description, None)
                 )
-    dropped = f"Dropped {format_count(len(left), 'message')}."
-    return " ".join((dropped, *dict.fromkeys(causes))) if left else ""
+    dropped_summary = f"Dropped {format_count(len(pending_notifications), 'message')}."
+    return " ".join((dropped_summary, *dict.fromkeys(causes))) if pending_notifications else ""
 
 
 async def destination_problem(

@@ -50,25 +50,27 @@ class AwsParameters:
 
     def text_list(self, name: str) -> list[str]:
         """Return a parameter that is a list of strings."""
-        return [_require_text(name, each) for each in self._get(name, list)]
+        return [_require_text(name, element) for element in self._get(name, list)]
 
     def text_map(self, name: str) -> dict[str, str]:
         """Return a parameter that maps names to strings."""
         return {
-            _require_text(name, key): _require_text(key, each)
-            for key, each in self._get(name, dict).items()
+            _require_text(name, key): _require_text(key, value)
+            for key, value in self._get(name, dict).items()
         }
 
     def structures(self, name: str) -> list[AwsParameters]:
         """Return a parameter that is a list of nested objects, such as the Entries of a batch."""
-        return [AwsParameters(_require_type(name, each, dict)) for each in self._get(name, list)]
+        return [
+            AwsParameters(_require_type(name, element, dict)) for element in self._get(name, list)
+        ]
 
     def structure_map(self, name: str) -> dict[str, AwsParameters]:
         """Return a parameter that maps names to nested objects, such as MessageAttributes."""
-        items = self._get(name, dict).items()
+        entries = self._get(name, dict).items()
         return {
-            _require_text(name, key): AwsParameters(_require_type(key, each, dict))
-            for key, each in items
+            _require_text(name, key): AwsParameters(_require_type(key, value, dict))
+            for key, value in entries
         }
 
     def _get(self, name: str, kind: type[T]) -> T:
@@ -76,10 +78,10 @@ class AwsParameters:
         return kind() if value in (None, "") else _require_type(name, value, kind)
 
 
-def parse_bounded_int(value: object, least: int, most: int) -> int | None:
+def parse_bounded_int(value: object, minimum: int, maximum: int) -> int | None:
     """Convert an integer or its text. Return None if it is invalid or outside the bounds."""
     is_whole = isinstance(value, str | int) and re.fullmatch("-?[0-9]{1,18}", str(value))
-    return number if is_whole and least <= (number := int(str(value))) <= most else None
+    return number if is_whole and minimum <= (number := int(str(value))) <= maximum else None
 
 
 def parse_json(text: str | bytes) -> Any:
@@ -94,10 +96,12 @@ def _refuse_constant(constant: str) -> NoReturn:
     raise ValueError(constant)
 
 
-def _require_type(name: str, value: object, kind: type[T]) -> T:
-    if not isinstance(value, kind):
-        wanted = {"str": "a string", "list": "a list", "dict": "a map"}[kind.__name__]
-        raise invalid_parameter(name, value, f"It must be {wanted}")
+def _require_type(name: str, value: object, expected_type: type[T]) -> T:
+    if not isinstance(value, expected_type):
+        type_description = {"str": "a string", "list": "a list", "dict": "a map"}[
+            expected_type.__name__
+        ]
+        raise invalid_parameter(name, value, f"It must be {type_description}")
     return value
 
 

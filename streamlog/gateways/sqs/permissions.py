@@ -41,7 +41,7 @@ def default_topic_policy(arn: str) -> dict[str, Any]:
         "Sid": "__default_statement_ID",
         "Effect": "Allow",
         "Principal": {"AWS": "*"},
-        "Action": [f"SNS:{each}" for each in _TOPIC_ACTIONS],
+        "Action": [f"SNS:{action}" for action in _TOPIC_ACTIONS],
         "Resource": arn,
         "Condition": {"StringEquals": {"AWS:SourceOwner": ACCOUNT}},
     }
@@ -56,14 +56,18 @@ async def _policy_without_statement(call: AwsCall) -> tuple[AwsResource, dict[st
     resource = await (call.requested_queue() if call.service == SQS else call.requested_topic())
     arn = call.arn(call.service, resource.name)
     label = call.parameters.required_text("Label")
-    usual = {"Version": "2012-10-17", "Id": f"{arn}/SQSDefaultPolicy"}
+    default_queue_policy = {"Version": "2012-10-17", "Id": f"{arn}/SQSDefaultPolicy"}
     policy = parse_json(resource.attribute("Policy")) or (
-        usual if call.service == SQS else default_topic_policy(arn)
+        default_queue_policy if call.service == SQS else default_topic_policy(arn)
     )
     statements: object = policy.get("Statement", [])
-    every = statements if isinstance(statements, list) else [statements]
-    others = [each for each in every if not isinstance(each, dict) or each.get("Sid") != label]
-    return resource, {**policy, "Statement": others}, others != every
+    all_statements = statements if isinstance(statements, list) else [statements]
+    other_statements = [
+        statement
+        for statement in all_statements
+        if not isinstance(statement, dict) or statement.get("Sid") != label
+    ]
+    return resource, {**policy, "Statement": other_statements}, other_statements != all_statements
 
 
 async def _store_policy(
@@ -76,15 +80,17 @@ async def _store_policy(
 
 def _check_queue_actions(actions: Sequence[str]) -> None:
     if len(actions) > QUEUE_ACTIONS_MAX:
-        why = f"{len(actions)} Actions were found, maximum allowed is {QUEUE_ACTIONS_MAX}."
-        raise AwsError("OverLimit", why)
-    if own := [each for each in actions if each in _OWNER_ONLY_ACTIONS]:
-        why = "Only the queue owner is allowed to invoke this action"
-        raise invalid_parameter("ActionName", f"SQS:{own[0]}", why)
+        error_message = (
+            f"{len(actions)} Actions were found, maximum allowed is {QUEUE_ACTIONS_MAX}."
+        )
+        raise AwsError("OverLimit", error_message)
+    if owner_only_actions := [action for action in actions if action in _OWNER_ONLY_ACTIONS]:
+        error_message = "Only the queue owner is allowed to invoke this action"
+        raise invalid_parameter("ActionName", f"SQS:{owner_only_actions[0]}", error_message)
 
 
 async def _add_permission(call: AwsCall) -> ActionResult:
-    (resource, policy, was_there), parameters = (
+    (resource, policy, has_statement), parameters = (
         await _policy_without_statement(call),
         call.parameters,
     )
@@ -94,11 +100,11 @@ async def _add_permission(call: AwsCall) -> ActionResult:
     if not accounts:
         raise invalid_parameter("PrincipalId", accounts, "Unable to verify")
     if call.service == SQS and not re.fullmatch("[A-Za-z0-9_-]{1,80}", parameters.text("Label")):
-        why = "It may have 1 to 80 letters, digits, hyphens and underscores"
-        raise invalid_parameter("Label", parameters.text("Label"), why)
-    if was_there and call.service == SNS:
+        reason = "It may have 1 to 80 letters, digits, hyphens and underscores"
+        raise invalid_parameter("Label", parameters.text("Label"), reason)
+    if has_statement and call.service == SNS:
         raise AwsError("InvalidParameter", "Statement already exists")
-    if was_there:
+    if has_statement:
         raise invalid_parameter("Label", parameters.text("Label"), "Already exists")
     if call.service == SQS:
         _check_queue_actions(actions)
@@ -107,8 +113,10 @@ async def _add_permission(call: AwsCall) -> ActionResult:
     statement = {
         "Sid": parameters.text("Label"),
         "Effect": "Allow",
-        "Principal": {"AWS": _single_or_list([f"arn:aws:iam::{each}:root" for each in accounts])},
-        "Action": _single_or_list([f"{call.service.upper()}:{each}" for each in actions]),
+        "Principal": {
+            "AWS": _single_or_list([f"arn:aws:iam::{account}:root" for account in accounts])
+        },
+        "Action": _single_or_list([f"{call.service.upper()}:{action}" for action in actions]),
         "Resource": call.arn(call.service, resource.name),
     }
     policy["Statement"].append(statement)

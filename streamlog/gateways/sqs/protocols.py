@@ -77,38 +77,42 @@ def decode_form(form: bytes) -> dict[str, Any]:
     try:
         fields = parse_qsl(form.decode(), True, errors="strict", max_num_fields=FIELDS_MAX)
         for name, value in fields:
-            *path, last = name.split(".", DEPTH_MAX)
+            *path, leaf_name = name.split(".", DEPTH_MAX)
             branch = tree
             for part in path:
                 branch = branch.setdefault(part, {})
-            branch[last] = value
+            branch[leaf_name] = value
         return _decode_structure(tree)
     except (ValueError, TypeError, LookupError, AttributeError):
-        why = f"Give up to {FIELDS_MAX} fields in UTF-8, with lists and maps numbered from 1."
-        raise AwsError("MalformedQueryString", why) from None
+        error_message = (
+            f"Give up to {FIELDS_MAX} fields in UTF-8, with lists and maps numbered from 1."
+        )
+        raise AwsError("MalformedQueryString", error_message) from None
 
 
 def _decode_structure(tree: dict[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    structure: dict[str, Any] = {}
     for name, branch in tree.items():
         if name in _SQS_MAPS:
-            is_one = branch and not all(map(str.isdigit, branch))  # Its number may be left out.
-            found[f"{name}s"] = _pairs_to_dict(
-                [branch] if is_one else _decode_numbered_list(branch)
+            is_single_entry = branch and not all(
+                map(str.isdigit, branch)
+            )  # Its number may be left out.
+            structure[f"{name}s"] = _pairs_to_dict(
+                [branch] if is_single_entry else _decode_numbered_list(branch)
             )
         elif isinstance(branch, str):
-            found[name] = branch
+            structure[name] = branch
             if name in _SQS_LISTS:  # The number of a single element may be left out.
-                found.setdefault(_plural(name), [branch])
+                structure.setdefault(_plural(name), [branch])
         elif "entry" in branch:
-            found[name] = _pairs_to_dict(_decode_numbered_list(branch["entry"]))
+            structure[name] = _pairs_to_dict(_decode_numbered_list(branch["entry"]))
         elif "member" in branch:
-            found[name] = _decode_numbered_list(branch["member"])
+            structure[name] = _decode_numbered_list(branch["member"])
         else:
-            found["Entries" if name.endswith("RequestEntry") else _plural(name)] = (
+            structure["Entries" if name.endswith("RequestEntry") else _plural(name)] = (
                 _decode_numbered_list(branch)
             )
-    return found
+    return structure
 
 
 def _plural(name: str) -> str:
@@ -118,8 +122,8 @@ def _plural(name: str) -> str:
 def _decode_numbered_list(branch: Any) -> list[Any]:
     elements = (branch[number] for number in sorted(branch, key=int))
     return [
-        each if isinstance(each, str) or _is_pair(each) else _decode_structure(each)
-        for each in elements
+        element if isinstance(element, str) or _is_pair(element) else _decode_structure(element)
+        for element in elements
     ]
 
 
@@ -127,9 +131,14 @@ def _is_pair(element: dict[str, Any]) -> bool:
     return "Value" in element or "value" in element
 
 
-def _pairs_to_dict(pairs: list[Any]) -> dict[str, Any]:
-    lowered = ({name.lower(): value for name, value in pair.items()} for pair in pairs)
-    return {pair["key" if "key" in pair else "name"]: pair.get("value", "") for pair in lowered}
+def _pairs_to_dict(entries: list[Any]) -> dict[str, Any]:
+    lowercased_entries = (
+        {name.lower(): value for name, value in entry.items()} for entry in entries
+    )
+    return {
+        entry["key" if "key" in entry else "name"]: entry.get("value", "")
+        for entry in lowercased_entries
+    }
 
 
 def encode_json_response(result: ActionResult | AwsError, request_id: str) -> EncodedAwsResponse:
@@ -145,7 +154,9 @@ def encode_json_response(result: ActionResult | AwsError, request_id: str) -> En
 
 def _without_nulls(value: Any) -> Any:
     if isinstance(value, Mapping):
-        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+        return {
+            name: _without_nulls(member) for name, member in value.items() if member is not None
+        }
     return list(map(_without_nulls, value)) if isinstance(value, list) else value
 
 
@@ -163,8 +174,8 @@ def encode_xml_response(
         root = f"{action}Response"
         status = 200
         content = {f"{action}Result": result, "ResponseMetadata": {"RequestId": request_id}}
-    inner = _encode_xml(_without_nulls(content), service, action)
-    body = f'<?xml version="1.0"?><{root} xmlns="{_NAMESPACES[service]}">{inner}</{root}>'
+    inner_xml = _encode_xml(_without_nulls(content), service, action)
+    body = f'<?xml version="1.0"?><{root} xmlns="{_NAMESPACES[service]}">{inner_xml}</{root}>'
     return EncodedAwsResponse(
         body.encode(), status, {"content-type": "text/xml", "x-amzn-requestid": request_id}
     )
@@ -174,15 +185,16 @@ def _encode_xml(value: Any, service: str, action: str) -> str:
     if isinstance(value, dict):
         members = (
             member
-            for name, each in value.items()
+            for name, member_value in value.items()
             for member in (
-                _sqs_xml_members(name, each, action)
+                _sqs_xml_members(name, member_value, action)
                 if service == "sqs"
-                else _standard_xml_members(name, each)
+                else _standard_xml_members(name, member_value)
             )
         )
         return "".join(
-            f"<{name}>{_encode_xml(each, service, action)}</{name}>" for name, each in members
+            f"<{name}>{_encode_xml(member_value, service, action)}</{name}>"
+            for name, member_value in members
         )
     text = str(value).lower() if isinstance(value, bool) else str(value)
     return escape(
@@ -191,16 +203,26 @@ def _encode_xml(value: Any, service: str, action: str) -> str:
 
 
 def _sqs_xml_members(name: str, value: Any, action: str) -> Iterator[tuple[str, Any]]:
-    singular = _SQS_ELEMENTS.get(name, name.removesuffix("s")).format(action)
-    if singular in _SQS_MAPS:
-        value = [{_SQS_MAPS[singular]: key, "Value": each} for key, each in value.items()]
-    yield from ((singular, each) for each in value) if isinstance(value, list) else [(name, value)]
+    element_name = _SQS_ELEMENTS.get(name, name.removesuffix("s")).format(action)
+    if element_name in _SQS_MAPS:
+        value = [
+            {_SQS_MAPS[element_name]: key, "Value": entry_value}
+            for key, entry_value in value.items()
+        ]
+    yield from (
+        ((element_name, element) for element in value)
+        if isinstance(value, list)
+        else [(name, value)]
+    )
 
 
 def _standard_xml_members(name: str, value: Any) -> Iterator[tuple[str, Any]]:
     if name in ("member", "entry"):
-        yield from ((name, each) for each in value)
+        yield from ((name, element) for element in value)
     elif name == "Attributes":
-        yield name, {"entry": [{"key": key, "value": each} for key, each in value.items()]}
+        yield (
+            name,
+            {"entry": [{"key": key, "value": entry_value} for key, entry_value in value.items()]},
+        )
     else:
         yield name, {"member": value} if isinstance(value, list) else value

@@ -87,18 +87,18 @@ def _check_fifo_parameters(topic: AwsResource, parameters: AwsParameters) -> Non
     An error fails the whole batch request.
     """
     if not topic.is_fifo and parameters.text(_DEDUPLICATION_ID):
-        why = f"The request includes {_DEDUPLICATION_ID} parameter that is not valid for this topic type"
+        reason = f"The request includes {_DEDUPLICATION_ID} parameter that is not valid for this topic type"
     elif topic.is_fifo and not parameters.text("MessageGroupId"):
-        why = "The MessageGroupId parameter is required for FIFO topics"
+        reason = "The MessageGroupId parameter is required for FIFO topics"
     elif (
         topic.is_fifo
         and not parameters.text(_DEDUPLICATION_ID)
         and topic.attribute("ContentBasedDeduplication") != "true"
     ):
-        why = f"The topic should either have ContentBasedDeduplication enabled or {_DEDUPLICATION_ID} provided explicitly"
+        reason = f"The topic should either have ContentBasedDeduplication enabled or {_DEDUPLICATION_ID} provided explicitly"
     else:
         return
-    raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
+    raise AwsError("InvalidParameter", f"Invalid parameter: {reason}")
 
 
 def _parse_message(call: AwsCall, topic: AwsResource, parameters: AwsParameters) -> AwsMessage:
@@ -110,65 +110,91 @@ def _parse_message(call: AwsCall, topic: AwsResource, parameters: AwsParameters)
         raise invalid_parameter(
             "Subject", subject, "It must have no line breaks or control characters"
         )
-    system = {"SenderId": call.key_id, "Subject": subject, TOPIC_ARN: call.arn(SNS, topic.name)}
+    system_attributes = {
+        "SenderId": call.key_id,
+        "Subject": subject,
+        TOPIC_ARN: call.arn(SNS, topic.name),
+    }
     if topic.is_fifo:
-        system[_DEDUPLICATION_ID] = (
+        system_attributes[_DEDUPLICATION_ID] = (
             validated_fifo_id(parameters, _DEDUPLICATION_ID) or sha256(body).hexdigest()
         )
-    group = validated_fifo_id(parameters, "MessageGroupId").encode()
+    group_id = validated_fifo_id(parameters, "MessageGroupId").encode()
     attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "ParameterValueInvalid")
-    message = AwsMessage(body, attributes, group, system)
-    if message.size_bytes > (most := topic_message_bytes_max(topic)):
-        why = f"Message too long: {message.size_bytes} bytes, but the limit is {most}"
-        raise AwsError("InvalidParameter", f"Invalid parameter: {why}")
+    message = AwsMessage(body, attributes, group_id, system_attributes)
+    if message.size_bytes > (max_bytes := topic_message_bytes_max(topic)):
+        reason = f"Message too long: {message.size_bytes} bytes, but the limit is {max_bytes}"
+        raise AwsError("InvalidParameter", f"Invalid parameter: {reason}")
     if not (structure := parameters.text("MessageStructure")):
         return message
     if structure != "json":
         raise AwsError("InvalidParameter", "MessageStructure must be 'json' if provided")
-    if (texts := parse_json(body)) is None:
+    if (bodies_by_protocol := parse_json(body)) is None:
         raise AwsError("InvalidParameter", "Message is not valid JSON.")
-    if isinstance(texts, dict) and not texts.keys() & {SQS, "default"}:
+    if isinstance(bodies_by_protocol, dict) and not bodies_by_protocol.keys() & {SQS, "default"}:
         raise AwsError("InvalidParameter", "Message does not contain sqs or default keys.")
-    if not isinstance(texts, dict) or not isinstance(texts.get("default"), str):
+    if not isinstance(bodies_by_protocol, dict) or not isinstance(
+        bodies_by_protocol.get("default"), str
+    ):
         raise invalid_parameter(
             "Message", body.decode(), 'It must be a JSON object with a string "default"'
         )
-    chosen = SQS if isinstance(texts.get(SQS), str) else "default"
-    if len(json.loads(body, object_pairs_hook=list)) > len(texts):
+    chosen_protocol = SQS if isinstance(bodies_by_protocol.get(SQS), str) else "default"
+    if len(json.loads(body, object_pairs_hook=list)) > len(bodies_by_protocol):
         raise invalid_parameter("Message", body.decode(), "It must not have a key twice")
-    return replace(message, body=AwsParameters(texts).text(chosen).encode())
+    return replace(message, body=AwsParameters(bodies_by_protocol).text(chosen_protocol).encode())
 
 
 async def _publish_all(
     call: AwsCall, topic: AwsResource, messages: list[AwsMessage]
 ) -> list[ActionResult | Failure]:
-    confirmed = [each for each in subscriptions_of(topic).values() if not each.is_pending]
-    chosen = await _choose_recipients(call.store, messages, confirmed)
-    direct = {
-        each.id: each
-        for each in confirmed
-        if await call.fan_out.uses_publisher_permissions(topic, each)
-        and await call.store.may_send(each.destinations)
-    }
-    from_log = [[each for each in recipients if each.id not in direct] for recipients in chosen]
-    addressed = [
-        replace(
-            message, system={**message.system, RECIPIENTS_ATTRIBUTE: " ".join(s.tag for s in to)}
-        )
-        for message, to in zip(messages, from_log, strict=True)
+    confirmed_subscriptions = [
+        subscription
+        for subscription in subscriptions_of(topic).values()
+        if not subscription.is_pending
     ]
-    outcomes = await call.store.writer.send(topic, [(each, 0) for each in addressed])
-    if offsets := [each.offset for each in outcomes if isinstance(each, SentAwsMessage)]:
-        every = {each.id: each for recipients in from_log for each in recipients}
-        await call.fan_out.deliver_published(topic, every.values(), max(offsets) + 1)
-    if direct:
-        to = [[each for each in recipients if each.id in direct] for recipients in chosen]
-        await _deliver_as_publisher(call, topic, list(zip(messages, outcomes, to, strict=True)))
+    recipient_lists = await _choose_recipients(call.store, messages, confirmed_subscriptions)
+    direct_subscriptions = {
+        subscription.id: subscription
+        for subscription in confirmed_subscriptions
+        if await call.fan_out.uses_publisher_permissions(topic, subscription)
+        and await call.store.may_send(subscription.destinations)
+    }
+    log_recipient_lists = [
+        [subscription for subscription in recipients if subscription.id not in direct_subscriptions]
+        for recipients in recipient_lists
+    ]
+    addressed_messages = [
+        replace(
+            message,
+            system={
+                **message.system,
+                RECIPIENTS_ATTRIBUTE: " ".join(subscription.tag for subscription in recipients),
+            },
+        )
+        for message, recipients in zip(messages, log_recipient_lists, strict=True)
+    ]
+    outcomes = await call.store.writer.send(topic, [(message, 0) for message in addressed_messages])
+    if offsets := [outcome.offset for outcome in outcomes if isinstance(outcome, SentAwsMessage)]:
+        all_log_recipients = {
+            subscription.id: subscription
+            for recipients in log_recipient_lists
+            for subscription in recipients
+        }
+        await call.fan_out.deliver_published(topic, all_log_recipients.values(), max(offsets) + 1)
+    if direct_subscriptions:
+        direct_recipient_lists = [
+            [subscription for subscription in recipients if subscription.id in direct_subscriptions]
+            for recipients in recipient_lists
+        ]
+        await _deliver_as_publisher(
+            call, topic, list(zip(messages, outcomes, direct_recipient_lists, strict=True))
+        )
     return [
-        {"MessageId": each.id, "SequenceNumber": each.sequence_number}
-        if isinstance(each, SentAwsMessage)
-        else each
-        for each in outcomes
+        {"MessageId": outcome.id, "SequenceNumber": outcome.sequence_number}
+        if isinstance(outcome, SentAwsMessage)
+        else outcome
+        for outcome in outcomes
     ]
 
 
@@ -179,17 +205,20 @@ async def _choose_recipients(
 
     def choose() -> list[list[SnsSubscription]]:
         return [
-            list(filter(_FilterableMessage(each, store).passes, subscriptions)) for each in messages
+            list(filter(_FilterableMessage(message, store).passes, subscriptions))
+            for message in messages
         ]
 
-    is_large = sum(each.size_bytes for each in messages) > INLINE_FILTER_BYTES_MAX
+    is_large = sum(message.size_bytes for message in messages) > INLINE_FILTER_BYTES_MAX
     return await store.run_in_thread(choose) if is_large else choose()
 
 
 async def _deliver_as_publisher(
     call: AwsCall,
     topic: AwsResource,
-    published: list[tuple[AwsMessage, SentAwsMessage | ClientError, list[SnsSubscription]]],
+    published_messages: list[
+        tuple[AwsMessage, SentAwsMessage | ClientError, list[SnsSubscription]]
+    ],
 ) -> None:
     """Deliver messages to subscriptions that have no owner, with the publisher's own permissions.
 
@@ -197,18 +226,28 @@ async def _deliver_as_publisher(
     """
 
     async def deliver_all(subscription: SnsSubscription) -> None:
-        wanted = [each for each, to in notifications if subscription in to]
-        for step in split_into_delivery_batches(wanted):
-            await deliver_batch(call.store, subscription, step)
+        matching_notifications = [
+            notification for notification, recipients in notifications if subscription in recipients
+        ]
+        for batch in split_into_delivery_batches(matching_notifications):
+            await deliver_batch(call.store, subscription, batch)
 
     notifications = [
-        (SnsNotification(message, sent.id, sent.offset, now_ms(), topic.is_fifo), to)
-        for message, sent, to in published
-        if isinstance(sent, SentAwsMessage)
+        (SnsNotification(message, outcome.id, outcome.offset, now_ms(), topic.is_fifo), recipients)
+        for message, outcome, recipients in published_messages
+        if isinstance(outcome, SentAwsMessage)
     ]
-    every = [*{each.id: each for _, to in notifications for each in to}.values()]
-    for first in range(0, len(every), CALLS_AT_ONCE):
-        await asyncio.gather(*map(deliver_all, every[first : first + CALLS_AT_ONCE]))
+    all_recipients = [
+        *{
+            subscription.id: subscription
+            for _, recipients in notifications
+            for subscription in recipients
+        }.values()
+    ]
+    for chunk_start in range(0, len(all_recipients), CALLS_AT_ONCE):
+        await asyncio.gather(
+            *map(deliver_all, all_recipients[chunk_start : chunk_start + CALLS_AT_ONCE])
+        )
 
 
 async def _publish(call: AwsCall) -> ActionResult:
@@ -225,8 +264,8 @@ async def _publish(call: AwsCall) -> ActionResult:
 async def _publish_batch(call: AwsCall) -> ActionResult:
     topic = await call.requested_topic()
     entries = call.batch_entries("PublishBatchRequestEntries")
-    for each in entries.values():
-        _check_fifo_parameters(topic, each)
+    for entry in entries.values():
+        _check_fifo_parameters(topic, entry)
     check_batch_size(entries, "Message", topic_message_bytes_max(topic))
     return await call.run_batch(
         entries, partial(_parse_message, call, topic), partial(_publish_all, call, topic)

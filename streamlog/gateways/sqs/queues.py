@@ -67,8 +67,12 @@ def config_of(queue: AwsResource) -> QueueConfig:
 
 async def dead_letter_sources(call: AwsCall, queue: AwsResource) -> list[str]:
     """Return the names of the queues that use this queue as their dead-letter queue."""
-    every = await call.store.list_resources(SQS)
-    return [each.name for each in every if config_of(each).dead_letter_topic == queue.stored_name]
+    all_queues = await call.store.list_resources(SQS)
+    return [
+        source_queue.name
+        for source_queue in all_queues
+        if config_of(source_queue).dead_letter_topic == queue.stored_name
+    ]
 
 
 def visible_message_count(queue: AwsResource) -> int:
@@ -79,16 +83,18 @@ def visible_message_count(queue: AwsResource) -> int:
 def _current_attributes(call: AwsCall, queue: AwsResource) -> dict[str, str]:
     """Return the current values of an SQS queue's settable attributes, such as VisibilityTimeout."""
     config = config_of(queue)
-    found = {
+    current_values = {
         **_DEFAULTS,
         **(_FIFO_DEFAULTS if queue.is_fifo else {}),
         **queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX),
     }
-    found["VisibilityTimeout"] = str(config.lease_ms // 1_000)
+    current_values["VisibilityTimeout"] = str(config.lease_ms // 1_000)
     if config.dead_letter_topic.startswith(f"{SQS}."):
-        target = config.dead_letter_topic.removeprefix(f"{SQS}.")
-        found["RedrivePolicy"] = _redrive_policy(call, target, config.max_deliveries)
-    return found
+        dead_letter_queue = config.dead_letter_topic.removeprefix(f"{SQS}.")
+        current_values["RedrivePolicy"] = _redrive_policy(
+            call, dead_letter_queue, config.max_deliveries
+        )
+    return current_values
 
 
 def _redrive_policy(call: AwsCall, target: str, count: int) -> str:
@@ -102,9 +108,11 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
     """
     is_fifo = name.endswith(".fifo")
     rules = attributes.FIFO_QUEUE_RULES if is_fifo else attributes.QUEUE_RULES
-    requested = attributes.validate_attributes(rules, call.parameters.text_map("Attributes"), SQS)
-    usual = "false" if call.action == "CreateQueue" else str(is_fifo).lower()
-    if (requested.pop("FifoQueue", usual) == "true") != is_fifo:
+    requested_values = attributes.validate_attributes(
+        rules, call.parameters.text_map("Attributes"), SQS
+    )
+    default_fifo_value = "false" if call.action == "CreateQueue" else str(is_fifo).lower()
+    if (requested_values.pop("FifoQueue", default_fifo_value) == "true") != is_fifo:
         if call.action != "CreateQueue":
             raise AwsError(
                 "InvalidAttributeValue",
@@ -114,48 +122,62 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
         raise invalid_parameter(
             "QueueName", name, "It must end in .fifo if, and only if, FifoQueue is true"
         )
-    if policy := parse_json(requested.get("RedrivePolicy", "")):
-        target = await call.store.find(SQS, name_in_arn(SQS, policy["deadLetterTargetArn"]))
-        if target is None:
-            why = "Dead letter target does not exist"
-        elif target.is_fifo != is_fifo or target.name == name:
-            why = "Dead-letter queue must be another queue of the same type"
-        elif not _allows_redrive_from(target, name):
-            why = "The RedriveAllowPolicy of the dead-letter queue does not allow this queue"
+    if policy := parse_json(requested_values.get("RedrivePolicy", "")):
+        dead_letter_queue = await call.store.find(
+            SQS, name_in_arn(SQS, policy["deadLetterTargetArn"])
+        )
+        if dead_letter_queue is None:
+            reason = "Dead letter target does not exist"
+        elif dead_letter_queue.is_fifo != is_fifo or dead_letter_queue.name == name:
+            reason = "Dead-letter queue must be another queue of the same type"
+        elif not _allows_redrive_from(dead_letter_queue, name):
+            reason = "The RedriveAllowPolicy of the dead-letter queue does not allow this queue"
         else:
-            count = int(policy.get("maxReceiveCount", attributes.DEFAULT_MAX_RECEIVE_COUNT))
-            return {**requested, "RedrivePolicy": _redrive_policy(call, target.name, count)}
-        raise invalid_parameter("RedrivePolicy", requested["RedrivePolicy"], why)
-    return requested
+            max_receive_count = int(
+                policy.get("maxReceiveCount", attributes.DEFAULT_MAX_RECEIVE_COUNT)
+            )
+            return {
+                **requested_values,
+                "RedrivePolicy": _redrive_policy(call, dead_letter_queue.name, max_receive_count),
+            }
+        raise invalid_parameter("RedrivePolicy", requested_values["RedrivePolicy"], reason)
+    return requested_values
 
 
-def _check_fifo_throughput_limit(present: Mapping[str, str], requested: Mapping[str, str]) -> None:
+def _check_fifo_throughput_limit(
+    current_values: Mapping[str, str], requested_values: Mapping[str, str]
+) -> None:
     names = "FifoThroughputLimit", "DeduplicationScope"
-    limit, scope = ({**present, **requested}.get(name) for name in names)
-    if requested.keys() & names and limit == "perMessageGroupId" and scope != "messageGroup":
-        why = "FifoThroughputLimit can be perMessageGroupId only if DeduplicationScope is messageGroup."
-        raise AwsError("InvalidAttributeValue", why)
+    limit, scope = ({**current_values, **requested_values}.get(name) for name in names)
+    if requested_values.keys() & names and limit == "perMessageGroupId" and scope != "messageGroup":
+        error_message = "FifoThroughputLimit can be perMessageGroupId only if DeduplicationScope is messageGroup."
+        raise AwsError("InvalidAttributeValue", error_message)
 
 
-def _allows_redrive_from(target: AwsResource, source: str) -> bool:
-    policy = parse_json(target.attribute("RedriveAllowPolicy"))
+def _allows_redrive_from(dead_letter_queue: AwsResource, source_queue: str) -> bool:
+    policy = parse_json(dead_letter_queue.attribute("RedriveAllowPolicy"))
     if not policy or policy["redrivePermission"] == "allowAll":
         return True
-    return any(name_in_arn(SQS, each) == source for each in policy.get("sourceQueueArns") or ())
+    return any(
+        name_in_arn(SQS, source_arn) == source_queue
+        for source_arn in policy.get("sourceQueueArns") or ()
+    )
 
 
-def _to_labels_and_settings(requested: Mapping[str, str]) -> tuple[LabelChanges, dict[str, str]]:
+def _to_labels_and_settings(
+    requested_values: Mapping[str, str],
+) -> tuple[LabelChanges, dict[str, str]]:
     """Convert attributes to the labels and the queue settings that store them."""
     labels = dict[str, str | None]()
     settings = {}
-    for name, value in requested.items():
+    for name, value in requested_values.items():
         if name == "VisibilityTimeout":
             settings["lease.ms"] = str(max(100, int(value) * 1_000))  # 100 reads as 0 s.
         elif name != "RedrivePolicy":
             labels[ATTRIBUTE_LABEL_PREFIX + name] = value or None
         elif policy := parse_json(value):
-            target = name_in_arn(SQS, policy["deadLetterTargetArn"])
-            settings["dead.letter.topic"] = stored_name(SQS, target)
+            dead_letter_queue = name_in_arn(SQS, policy["deadLetterTargetArn"])
+            settings["dead.letter.topic"] = stored_name(SQS, dead_letter_queue)
             settings["max.deliveries"] = str(policy["maxReceiveCount"])
         else:
             settings.update(_NO_REDRIVE)
@@ -163,38 +185,46 @@ def _to_labels_and_settings(requested: Mapping[str, str]) -> tuple[LabelChanges,
 
 
 def _validated_tag_labels(
-    name: str, present: Mapping[str, str], added: Mapping[str, str]
+    name: str, current_tags: Mapping[str, str], new_tags: Mapping[str, str]
 ) -> LabelChanges:
-    if len({*present, *added}) > TAGS_MAX:
+    if len({*current_tags, *new_tags}) > TAGS_MAX:
         raise AwsError("InvalidParameterValue", f"Too many tags added for queue {name}.")
-    return tag_labels(added)
+    return tag_labels(new_tags)
 
 
 async def _create_queue(call: AwsCall) -> ActionResult:
     if not is_valid_name(SQS, name := call.parameters.text("QueueName")):
-        why = "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length"
-        raise AwsError("InvalidParameterValue", why)
-    requested = await _requested_attributes(call, name)
+        error_message = (
+            "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length"
+        )
+        raise AwsError("InvalidParameterValue", error_message)
+    requested_values = await _requested_attributes(call, name)
     tags = _validated_tag_labels(
         name, {}, call.parameters.text_map("tags") or call.parameters.text_map("Tags")
     )
     if (queue := await call.store.find(SQS, name)) is None:
-        _check_fifo_throughput_limit({}, requested)
-        labels, settings = _to_labels_and_settings(requested)
+        _check_fifo_throughput_limit({}, requested_values)
+        labels, settings = _to_labels_and_settings(requested_values)
         settings = {
             **_NEW_QUEUE_SETTINGS,
             "order": "key" if name.endswith(".fifo") else "none",
             **settings,
         }
-        retention_s = int(requested.get(_RETENTION_ATTRIBUTE, _DEFAULTS[_RETENTION_ATTRIBUTE]))
+        retention_s = int(
+            requested_values.get(_RETENTION_ATTRIBUTE, _DEFAULTS[_RETENTION_ATTRIBUTE])
+        )
         binding = Binding(stored_name(SQS, name))
         if not await call.store.create(binding, retention_s, settings, {**labels, **tags}):
             queue = await call.store.find(SQS, name)
     if queue is not None:
-        present = _current_attributes(call, queue)
-        if others := [key for key, value in requested.items() if present.get(key, "") != value]:
-            why = "A queue already exists with the same name and a different value for attribute"
-            raise AwsError("QueueNameExists", f"{why} {others[0]}")
+        current_values = _current_attributes(call, queue)
+        if conflicting_names := [
+            key for key, value in requested_values.items() if current_values.get(key, "") != value
+        ]:
+            error_message = (
+                "A queue already exists with the same name and a different value for attribute"
+            )
+            raise AwsError("QueueNameExists", f"{error_message} {conflicting_names[0]}")
     return {"QueueUrl": call.queue_url(name)}
 
 
@@ -202,18 +232,22 @@ async def _set_queue_attributes(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue()
     if not call.parameters.has("Attributes"):
         raise missing_parameter("Attributes")
-    requested = await _requested_attributes(call, queue.name)
-    _check_fifo_throughput_limit(queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX), requested)
-    labels, settings = _to_labels_and_settings(requested)
-    labels = {**labels, **await call.store.deduplication_scope_labels(queue, requested)}
-    before_s = numeric_attribute(queue, _RETENTION_ATTRIBUTE)
-    after_s = int(requested.get(_RETENTION_ATTRIBUTE, before_s))
-    if _RETENTION_ATTRIBUTE in requested:  # An operator may have shortened the topic's retention.
-        before_s = await _retention_s(call, queue)
-    if after_s > before_s:  # Whichever step fails, the topic keeps messages long enough.
-        await call.store.set_retention(queue, after_s)
+    requested_values = await _requested_attributes(call, queue.name)
+    _check_fifo_throughput_limit(queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX), requested_values)
+    labels, settings = _to_labels_and_settings(requested_values)
+    labels = {**labels, **await call.store.deduplication_scope_labels(queue, requested_values)}
+    old_retention_s = numeric_attribute(queue, _RETENTION_ATTRIBUTE)
+    new_retention_s = int(requested_values.get(_RETENTION_ATTRIBUTE, old_retention_s))
+    if (
+        _RETENTION_ATTRIBUTE in requested_values
+    ):  # An operator may have shortened the topic's retention.
+        old_retention_s = await _retention_s(call, queue)
+    if (
+        new_retention_s > old_retention_s
+    ):  # Whichever step fails, the topic keeps messages long enough.
+        await call.store.set_retention(queue, new_retention_s)
     await call.store.alter(queue, {**labels, "modified_ms": str(now_ms())}, settings)
-    if after_s != before_s:
+    if new_retention_s != old_retention_s:
         await _sync_topic_retention(call, queue)
     return {}
 
@@ -230,11 +264,13 @@ async def _sync_topic_retention(call: AwsCall, queue: AwsResource) -> None:
 
     Repeat that if a concurrent call has changed the attribute meanwhile.
     """
-    written_s = 0
-    while latest := await call.store.describe(queue.stored_name):
-        if (wanted_s := numeric_attribute(latest, _RETENTION_ATTRIBUTE)) == written_s:
+    written_retention_s = 0
+    while current_queue := await call.store.describe(queue.stored_name):
+        if (
+            desired_retention_s := numeric_attribute(current_queue, _RETENTION_ATTRIBUTE)
+        ) == written_retention_s:
             return
-        await call.store.set_retention(queue, written_s := wanted_s)
+        await call.store.set_retention(queue, written_retention_s := desired_retention_s)
 
 
 async def _count_delayed_fifo_messages(call: AwsCall, queue: AwsResource) -> int:
@@ -242,8 +278,13 @@ async def _count_delayed_fifo_messages(call: AwsCall, queue: AwsResource) -> int
     if not (queue.is_fifo and queue.delay_s and visible_message_count(queue)):
         return 0
     try:
-        first = await call.store.reader.find_offset(queue, now_ms() - queue.delay_s * 1_000)
-        return min(visible_message_count(queue), await call.store.reader.find_offset(queue) - first)
+        first_delayed_offset = await call.store.reader.find_offset(
+            queue, now_ms() - queue.delay_s * 1_000
+        )
+        return min(
+            visible_message_count(queue),
+            await call.store.reader.find_offset(queue) - first_delayed_offset,
+        )
     except PermissionDenied:  # The caller may describe the queue, but not its topic.
         return 0
 
@@ -251,32 +292,37 @@ async def _count_delayed_fifo_messages(call: AwsCall, queue: AwsResource) -> int
 async def _get_queue_attributes(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue()
     names = call.parameters.text_list("AttributeNames")
-    described = queue.description
-    early = await _count_delayed_fifo_messages(call, queue)
-    found = {
+    description = queue.description
+    delayed_fifo_count = await _count_delayed_fifo_messages(call, queue)
+    attribute_values = {
         "QueueArn": call.arn(SQS, queue.name),
-        "ApproximateNumberOfMessages": str(visible_message_count(queue) - early),
-        "ApproximateNumberOfMessagesNotVisible": str(described.leased),
-        "CreatedTimestamp": str(described.created_at_ms // 1_000),
+        "ApproximateNumberOfMessages": str(visible_message_count(queue) - delayed_fifo_count),
+        "ApproximateNumberOfMessagesNotVisible": str(description.leased),
+        "CreatedTimestamp": str(description.created_at_ms // 1_000),
         "LastModifiedTimestamp": str(
-            int(described.labels.get("modified_ms", described.created_at_ms)) // 1_000
+            int(description.labels.get("modified_ms", description.created_at_ms)) // 1_000
         ),
         **_current_attributes(call, queue),
     }
     for name in names:
-        if name not in ("All", _DELAYED_ATTRIBUTE, *found, *attributes.FIFO_QUEUE_RULES):
+        if name not in ("All", _DELAYED_ATTRIBUTE, *attribute_values, *attributes.FIFO_QUEUE_RULES):
             raise AwsError("InvalidAttributeName", f"Unknown Attribute {name:.300}.")
     if {"All", _RETENTION_ATTRIBUTE} & {*names}:
-        found[_RETENTION_ATTRIBUTE] = str(await _retention_s(call, queue))
+        attribute_values[_RETENTION_ATTRIBUTE] = str(await _retention_s(call, queue))
     if {"All", _DELAYED_ATTRIBUTE} & {*names}:
         try:
-            found[_DELAYED_ATTRIBUTE] = str(
-                described.delayed + early + await call.store.count_delayed(queue)
+            attribute_values[_DELAYED_ATTRIBUTE] = str(
+                description.delayed + delayed_fifo_count + await call.store.count_delayed(queue)
             )
         except PermissionDenied:  # This needs READ on the topic, which a sender may lack.
             if _DELAYED_ATTRIBUTE in names:
                 raise
-    return {"Attributes": {k: v for k, v in found.items() if {"All", k} & {*names}} or None}
+    return {
+        "Attributes": {
+            name: value for name, value in attribute_values.items() if {"All", name} & {*names}
+        }
+        or None
+    }
 
 
 async def _get_queue_url(call: AwsCall) -> ActionResult:
@@ -313,8 +359,10 @@ async def _delete_queue(call: AwsCall) -> ActionResult:
 async def _purge_queue(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue()
     if abs(now_ms() - int(queue.description.labels.get("purged_ms", 0))) < PURGE_COOLDOWN_MS:
-        why = f"Only one PurgeQueue operation on {queue.name} is allowed every 60 seconds."
-        raise AwsError("PurgeQueueInProgress", why)
+        error_message = (
+            f"Only one PurgeQueue operation on {queue.name} is allowed every 60 seconds."
+        )
+        raise AwsError("PurgeQueueInProgress", error_message)
     labels: LabelChanges = {}
     if queue.is_fifo:
         labels = {

@@ -38,9 +38,11 @@ class ResourceReader:
 
         Return the end offset if there is no such record, or if `time_ms` is None.
         """
-        pair = resource.stored_name, 0
-        found = await self._admin.list_offsets([pair], "latest" if time_ms is None else time_ms)
-        return next(iter(found.values())).offset
+        topic_partition = resource.stored_name, 0
+        offsets_by_partition = await self._admin.list_offsets(
+            [topic_partition], "latest" if time_ms is None else time_ms
+        )
+        return next(iter(offsets_by_partition.values())).offset
 
     async def end_offsets(self, service: str) -> dict[str, int]:
         """Return the end offset of each topic behind the service "sqs" or "sns", by the topic's name.
@@ -48,22 +50,40 @@ class ResourceReader:
         Only the topics that the login may describe are included.
         """
         prefix = f"{service}."
-        topics = {t.name for t in await self._admin.list_topics() if t.name.startswith(prefix)}
+        topics = {
+            topic.name for topic in await self._admin.list_topics() if topic.name.startswith(prefix)
+        }
         queues = await self._admin.list_queues(prefix) if topics else ()
-        names = [each.name for each in queues if each.name in topics]
-        if ends := await self._try_end_offsets(names):
-            return ends
-        for first in range(0, len(names), CALLS_AT_ONCE):  # One topic must not hold up the others.
-            calls = (self._try_end_offsets([name]) for name in names[first : first + CALLS_AT_ONCE])
-            ends.update(pair for each in await asyncio.gather(*calls) for pair in each.items())
-        return ends
+        names = [queue.name for queue in queues if queue.name in topics]
+        if end_offsets := await self._try_end_offsets(names):
+            return end_offsets
+        for chunk_start in range(
+            0, len(names), CALLS_AT_ONCE
+        ):  # One topic must not hold up the others.
+            calls = (
+                self._try_end_offsets([name])
+                for name in names[chunk_start : chunk_start + CALLS_AT_ONCE]
+            )
+            end_offsets.update(
+                topic_and_offset
+                for offsets_by_topic in await asyncio.gather(*calls)
+                for topic_and_offset in offsets_by_topic.items()
+            )
+        return end_offsets
 
     async def _try_end_offsets(self, topics: list[str]) -> dict[str, int]:
         with suppress(ClientError, TimeoutError):
             async with asyncio.timeout(OFFSET_LOOKUP_TIMEOUT_S):
-                pairs = [(name, 0) for name in topics]
-                found = await self._admin.list_offsets(pairs, "latest") if pairs else {}
-                return {pair.topic: each.offset for pair, each in found.items()}
+                topic_partitions = [(name, 0) for name in topics]
+                offsets_by_partition = (
+                    await self._admin.list_offsets(topic_partitions, "latest")
+                    if topic_partitions
+                    else {}
+                )
+                return {
+                    partition.topic: offset_result.offset
+                    for partition, offset_result in offsets_by_partition.items()
+                }
         return {}
 
     async def read(self, resource: AwsResource, start: int, end: int) -> _ReadResult:
@@ -80,17 +100,17 @@ class ResourceReader:
 
     async def _read_range(self, topic: str, start: int, end: int) -> _ReadResult:
         records = list[ConsumerRecord]()
-        room = READ_BYTES
-        reading = self._client.read(topic, partitions=[0], start=start, end=end)
+        remaining_bytes = READ_BYTES
+        reader = self._client.read(topic, partitions=[0], start=start, end=end)
         with suppress(TimeoutError):  # A reading would wait forever for a partition that is down.
-            async with asyncio.timeout(READ_TIMEOUT_S), aclosing(reading.batches()) as batches:
+            async with asyncio.timeout(READ_TIMEOUT_S), aclosing(reader.batches()) as batches:
                 async for batch in batches:
                     for record in batch.records:
                         records.append(record)
-                        room -= len(record.value or b"") + sum(
-                            len(v or b"") for _, v in record.headers
+                        remaining_bytes -= len(record.value or b"") + sum(
+                            len(header_value or b"") for _, header_value in record.headers
                         )
-                        if room <= 0 or len(records) >= READ_RECORDS:
+                        if remaining_bytes <= 0 or len(records) >= READ_RECORDS:
                             return records, record.offset + 1
             return records, end
         raise ClientError(

@@ -64,19 +64,33 @@ async def receive(
     deduplication then hold when the delay changes, and the change applies to waiting messages, as it
     does at AWS.
     """
-    end_s = time.monotonic() + wait_s
+    deadline_s = time.monotonic() + wait_s
     while queue.is_fifo and queue.delay_s:
-        left_s = max(0, end_s - time.monotonic())
-        found = await _receive_unexpired(store, queue, count, left_s, INSPECTION_LEASE_MS)
+        remaining_s = max(0, deadline_s - time.monotonic())
+        received_messages = await _receive_unexpired(
+            store, queue, count, remaining_s, INSPECTION_LEASE_MS
+        )
         # If the caller leaves now, the early messages must still go back without a counted delivery.
-        due = await asyncio.shield(_keep_due_messages(store, queue, found, lease_ms))
-        if due or not found or (left_s := end_s - time.monotonic()) <= 0:
-            return due
+        due_messages = await asyncio.shield(
+            _keep_due_messages(store, queue, received_messages, lease_ms)
+        )
+        if (
+            due_messages
+            or not received_messages
+            or (remaining_s := deadline_s - time.monotonic()) <= 0
+        ):
+            return due_messages
         await asyncio.sleep(
-            min(left_s, CACHE_S, (_delay_ends_at_ms(queue, found[0][1]) - now_ms()) / 1_000)
+            min(
+                remaining_s,
+                CACHE_S,
+                (_delay_ends_at_ms(queue, received_messages[0][1]) - now_ms()) / 1_000,
+            )
         )
         queue = await store.find(SQS, queue.name, cached=True) or queue
-    return await _receive_unexpired(store, queue, count, max(0, end_s - time.monotonic()), lease_ms)
+    return await _receive_unexpired(
+        store, queue, count, max(0, deadline_s - time.monotonic()), lease_ms
+    )
 
 
 def _delay_ends_at_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
@@ -85,27 +99,34 @@ def _delay_ends_at_ms(queue: AwsResource, message: StoredAwsMessage) -> int:
 
 
 async def _keep_due_messages(
-    store: ResourceStore, queue: AwsResource, found: list[ReceivedSqsMessage], lease_ms: int
+    store: ResourceStore,
+    queue: AwsResource,
+    received_messages: list[ReceivedSqsMessage],
+    lease_ms: int,
 ) -> list[ReceivedSqsMessage]:
     """Keep the leased FIFO messages whose delay is over, and extend their leases to `lease_ms`.
 
     The others go back to the queue, and so do the later messages of their message groups.
     """
-    due = list[ReceivedSqsMessage]()
-    early = list[bytes]()
+    due_messages = list[ReceivedSqsMessage]()
+    early_receipts = list[bytes]()
     waiting_groups = set[bytes]()
-    for delivery, each in found:
+    for delivery, stored_message in received_messages:
         if (
-            due_ms := _delay_ends_at_ms(queue, each)
-        ) > now_ms() or each.message.group_id in waiting_groups:
-            waiting_groups.add(each.message.group_id)
-            early.append(delivery.receipt)
+            due_ms := _delay_ends_at_ms(queue, stored_message)
+        ) > now_ms() or stored_message.message.group_id in waiting_groups:
+            waiting_groups.add(stored_message.message.group_id)
+            early_receipts.append(delivery.receipt)
         else:
-            first_ms = max(due_ms, delivery.first_delivered_at_ms)
-            due.append((delivery._replace(first_delivered_at_ms=first_ms), each))
-    await store.receipts.release(queue.stored_name, early)
-    await store.receipts.extend(queue.stored_name, [(each.receipt, lease_ms) for each, _ in due])
-    return due
+            first_delivery_ms = max(due_ms, delivery.first_delivered_at_ms)
+            due_messages.append(
+                (delivery._replace(first_delivered_at_ms=first_delivery_ms), stored_message)
+            )
+    await store.receipts.release(queue.stored_name, early_receipts)
+    await store.receipts.extend(
+        queue.stored_name, [(delivery.receipt, lease_ms) for delivery, _ in due_messages]
+    )
+    return due_messages
 
 
 async def _receive_unexpired(
@@ -118,23 +139,35 @@ async def _receive_unexpired(
     ) -> tuple[list[ReceivedSqsMessage], bool]:
         """Return the unexpired messages of one receive, and whether it got only expired ones."""
         deliveries = await store.receive(name, count, wait_ms, lease_ms)
-        oldest_ms = now_ms() - numeric_attribute(queue, "MessageRetentionPeriod") * 1_000
-        found = [
-            (each, message_from_record(each.record, is_fifo=queue.is_fifo)) for each in deliveries
+        retention_cutoff_ms = now_ms() - numeric_attribute(queue, "MessageRetentionPeriod") * 1_000
+        received_messages = [
+            (delivery, message_from_record(delivery.record, is_fifo=queue.is_fifo))
+            for delivery in deliveries
         ]
-        await store.receipts.ack(name, [d.receipt for d, each in found if each.sent_ms < oldest_ms])
-        found = [each for each in found if each[1].sent_ms >= oldest_ms]
-        return found, bool(deliveries) and not found
+        await store.receipts.ack(
+            name,
+            [
+                delivery.receipt
+                for delivery, stored_message in received_messages
+                if stored_message.sent_ms < retention_cutoff_ms
+            ],
+        )
+        received_messages = [
+            received_message
+            for received_message in received_messages
+            if received_message[1].sent_ms >= retention_cutoff_ms
+        ]
+        return received_messages, bool(deliveries) and not received_messages
 
-    end_s = time.monotonic() + wait_s
+    deadline_s = time.monotonic() + wait_s
     name = queue.stored_name
     while True:
-        wait_ms = max(0, round((end_s - time.monotonic()) * 1_000))
-        found, all_expired = await take(count, wait_ms, lease_ms)
-        if not all_expired or time.monotonic() > end_s + EXPIRED_OVERTIME_S:
-            return found
-        found, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
-        await store.receipts.release(name, [each.receipt for each, _ in found])
+        wait_ms = max(0, round((deadline_s - time.monotonic()) * 1_000))
+        received_messages, all_expired = await take(count, wait_ms, lease_ms)
+        if not all_expired or time.monotonic() > deadline_s + EXPIRED_OVERTIME_S:
+            return received_messages
+        received_messages, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
+        await store.receipts.release(name, [delivery.receipt for delivery, _ in received_messages])
 
 
 async def _receive_message(call: AwsCall) -> ActionResult:
@@ -146,64 +179,82 @@ async def _receive_message(call: AwsCall) -> ActionResult:
     if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         lease_s = config_of(queue).lease_ms // 1_000
     validated_fifo_id(parameters, "ReceiveRequestAttemptId")  # It is checked, but has no effect.
-    system = {
+    system_attribute_names = {
         *parameters.text_list("AttributeNames"),
         *parameters.text_list("MessageSystemAttributeNames"),
     }
-    wanted = {*parameters.text_list("MessageAttributeNames")}
+    attribute_names = {*parameters.text_list("MessageAttributeNames")}
     # Cancel the poll if its caller disconnects. It would otherwise lease a message that nobody gets.
-    polling = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
-    waits = [polling, *(asyncio.ensure_future(each()) for each in call.interruption_waiters)]
+    receive_task = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
+    waits = [
+        receive_task,
+        *(
+            asyncio.ensure_future(wait_for_interruption())
+            for wait_for_interruption in call.interruption_waiters
+        ),
+    ]
     try:
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        found = polling.result() if polling.done() else []
+        received_messages = receive_task.result() if receive_task.done() else []
     finally:
         for wait in waits:
             wait.cancel()
     return {
-        "Messages": [_message_result(call, queue, each, system, wanted) for each in found] or None
+        "Messages": [
+            _message_result(call, queue, received_message, system_attribute_names, attribute_names)
+            for received_message in received_messages
+        ]
+        or None
     }
 
 
 def _message_result(
     call: AwsCall,
     queue: AwsResource,
-    received: ReceivedSqsMessage,
-    system: set[str],
-    wanted: set[str],
+    received_message: ReceivedSqsMessage,
+    system_attribute_names: set[str],
+    attribute_names: set[str],
 ) -> ActionResult:
     """Return a received message as ReceiveMessage reports it, with the requested attributes."""
-    delivery, (message, id_, sent_ms, source, earlier_receives) = received
-    prefixes = tuple(each[:-2] for each in wanted if each.endswith(".*"))
+    delivery, (message, message_id, sent_ms, source_queue, earlier_receive_count) = received_message
+    prefixes = tuple(pattern[:-2] for pattern in attribute_names if pattern.endswith(".*"))
     attributes = {
-        name: each
-        for name, each in message.attributes.items()
-        if {"All", "*", name} & wanted or name.startswith(prefixes)
+        name: attribute
+        for name, attribute in message.attributes.items()
+        if {"All", "*", name} & attribute_names or name.startswith(prefixes)
     }
     if (body := as_text(message.body)) is None:
         body = b64encode(message.body).decode()
         attributes[ENCODING_ATTRIBUTE] = MessageAttribute("String", b"base64")
-    known = {
+    system_attributes = {
         "SenderId": message.system.get("SenderId", ACCOUNT),
         "SentTimestamp": str(sent_ms),
-        "ApproximateReceiveCount": str(earlier_receives + delivery.deliveries),
+        "ApproximateReceiveCount": str(earlier_receive_count + delivery.deliveries),
         "ApproximateFirstReceiveTimestamp": str(delivery.first_delivered_at_ms),
         "MessageGroupId": message.group_id.decode(errors="replace"),
         "MessageDeduplicationId": message.system.get("MessageDeduplicationId"),
         "SequenceNumber": queue.is_fifo and sequence_number(delivery.record.offset),
         "AWSTraceHeader": message.system.get("AWSTraceHeader"),
-        "DeadLetterQueueSourceArn": source and call.arn(SQS, source.removeprefix(f"{SQS}.")),
+        "DeadLetterQueueSourceArn": source_queue
+        and call.arn(SQS, source_queue.removeprefix(f"{SQS}.")),
     }
     return {
-        "MessageId": id_,
+        "MessageId": message_id,
         "ReceiptHandle": _encode_receipt_handle(
             queue.stored_name, now_ms().to_bytes(8) + delivery.receipt
         ),
         "Body": body,
         "MD5OfBody": md5_of(body.encode()),
-        "Attributes": {k: v for k, v in known.items() if v and {"All", k} & system} or None,
+        "Attributes": {
+            name: value
+            for name, value in system_attributes.items()
+            if value and {"All", name} & system_attribute_names
+        }
+        or None,
         "MD5OfMessageAttributes": md5_of_attributes(attributes),
-        "MessageAttributes": {name: _attribute_result(each) for name, each in attributes.items()}
+        "MessageAttributes": {
+            name: _attribute_result(attribute) for name, attribute in attributes.items()
+        }
         or None,
     }
 
@@ -224,10 +275,11 @@ def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes
     with suppress(ValueError):
         if _encode_receipt_handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
             return content[8:], int.from_bytes(content[:8])
-    why = f'The input receipt handle "{handle:.300}" is not a valid receipt handle.'
-    is_entry = parameters.text("Id")
+    error_message = f'The input receipt handle "{handle:.300}" is not a valid receipt handle.'
+    is_batch_entry = parameters.text("Id")
     raise AwsError(
-        "ReceiptHandleIsInvalid", why if is_entry else "The input receipt handle is invalid."
+        "ReceiptHandleIsInvalid",
+        error_message if is_batch_entry else "The input receipt handle is invalid.",
     )
 
 
@@ -251,7 +303,7 @@ async def _delete_messages(
     call: AwsCall, queue: str, receipts: Sequence[tuple[bytes, int]]
 ) -> list[ActionResult]:
     """Delete messages. As at AWS, an outdated handle is accepted, but deletes nothing."""
-    return [{} for _ in await call.store.receipts.ack(queue, [r for r, _ in receipts])]
+    return [{} for _ in await call.store.receipts.ack(queue, [receipt for receipt, _ in receipts])]
 
 
 async def _delete_message(call: AwsCall) -> ActionResult:
@@ -275,18 +327,21 @@ def _parse_visibility_change(queue: str, parameters: AwsParameters) -> tuple[byt
     if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
         raise missing_parameter("VisibilityTimeout")
     if (now_ms() - received_ms) // 1_000 + lease_s > VISIBILITY_S_MAX:
-        why = f"Total VisibilityTimeout for the message is beyond the limit [{VISIBILITY_S_MAX} seconds]"
-        raise invalid_parameter("VisibilityTimeout", lease_s, why)
+        reason = f"Total VisibilityTimeout for the message is beyond the limit [{VISIBILITY_S_MAX} seconds]"
+        raise invalid_parameter("VisibilityTimeout", lease_s, reason)
     return receipt, lease_s * 1_000
 
 
 async def _extend_leases(
     call: AwsCall, queue: str, leases: Sequence[tuple[bytes, int]]
 ) -> list[ActionResult | Failure]:
-    why = "Message does not exist or is not available for visibility timeout change."
-    names = {"lease_ended": "MessageNotInflight", "gone": "InvalidParameterValue"}
+    error_message = "Message does not exist or is not available for visibility timeout change."
+    error_names_by_outcome = {"lease_ended": "MessageNotInflight", "gone": "InvalidParameterValue"}
     outcomes = await call.store.receipts.extend(queue, leases)
-    return [{} if each == "ok" else AwsError(names[each], why) for each in outcomes]
+    return [
+        {} if outcome == "ok" else AwsError(error_names_by_outcome[outcome], error_message)
+        for outcome in outcomes
+    ]
 
 
 async def _change_visibility(call: AwsCall) -> ActionResult:

@@ -93,7 +93,8 @@ def binding_for_sns_topic(name: str) -> Binding:
 def requires_subscription_owners(topic: AwsResource) -> bool:
     """Return whether an SNS topic is new enough that each of its subscriptions must have an owner."""
     return any(
-        tuple(each.all_of) == _OWNED_SUBSCRIPTIONS_MARKER for each in topic.description.bindings
+        tuple(binding.all_of) == _OWNED_SUBSCRIPTIONS_MARKER
+        for binding in topic.description.bindings
     )
 
 
@@ -107,15 +108,15 @@ def stored_name(service: str, name: str) -> str:
 
     A name that is too long is shortened, and ends in a hash.
     """
-    if len(whole := f"{service}.{name}") < STORED_NAME_MAX:
-        return whole
-    return f"{whole[: STORED_NAME_MAX - 33]}.{sha256(name.encode()).hexdigest()[:32]}"
+    if len(full_name := f"{service}.{name}") < STORED_NAME_MAX:
+        return full_name
+    return f"{full_name[: STORED_NAME_MAX - 33]}.{sha256(name.encode()).hexdigest()[:32]}"
 
 
 def name_in_arn(service: str, arn: object) -> str:
     """Return the name in an ARN of the service, or "". The region and account are ignored."""
-    found = re.fullmatch(f"arn:[a-z-]+:{service}:[^:]*:[^:]*:(.+)", str(arn))
-    return found[1] if found and is_valid_name(service, found[1]) else ""
+    match = re.fullmatch(f"arn:[a-z-]+:{service}:[^:]*:[^:]*:(.+)", str(arn))
+    return match[1] if match and is_valid_name(service, match[1]) else ""
 
 
 def now_ms() -> int:

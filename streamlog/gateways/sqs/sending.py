@@ -66,27 +66,29 @@ def _check_fifo_parameters(queue: AwsResource, parameters: AwsParameters) -> Non
 def _parse_message(
     call: AwsCall, queue: AwsResource, parameters: AwsParameters
 ) -> MessageWithDelay:
-    if found := NON_XML_CHARACTER.search(text := parameters.required_text("MessageBody")):
-        why = f"Invalid binary character '#x{ord(found[0]):X}' was found in the message body."
-        raise AwsError("InvalidMessageContents", why)
+    if invalid_character := NON_XML_CHARACTER.search(
+        text := parameters.required_text("MessageBody")
+    ):
+        error_message = f"Invalid binary character '#x{ord(invalid_character[0]):X}' was found in the message body."
+        raise AwsError("InvalidMessageContents", error_message)
     body = text.encode()
-    system = {"SenderId": call.key_id}
-    for name, each in parameters.structure_map("MessageSystemAttributes").items():
-        system[TRACE_ATTRIBUTE] = each.required_text("StringValue")
-        if (name, each.text("DataType")) != (TRACE_ATTRIBUTE, "String") or len(
-            system[TRACE_ATTRIBUTE].encode()
+    system_attributes = {"SenderId": call.key_id}
+    for name, system_attribute in parameters.structure_map("MessageSystemAttributes").items():
+        system_attributes[TRACE_ATTRIBUTE] = system_attribute.required_text("StringValue")
+        if (name, system_attribute.text("DataType")) != (TRACE_ATTRIBUTE, "String") or len(
+            system_attributes[TRACE_ATTRIBUTE].encode()
         ) > TRACE_BYTES_MAX:
-            why = f"Only {TRACE_ATTRIBUTE} is allowed, of the type String and with up to {TRACE_BYTES_MAX} bytes"
-            raise invalid_parameter("MessageSystemAttributes", name, why)
+            error_message = f"Only {TRACE_ATTRIBUTE} is allowed, of the type String and with up to {TRACE_BYTES_MAX} bytes"
+            raise invalid_parameter("MessageSystemAttributes", name, error_message)
     if queue.is_fifo:
         name = "MessageDeduplicationId"
-        system[name] = validated_fifo_id(parameters, name) or sha256(body).hexdigest()
-    group = validated_fifo_id(parameters, "MessageGroupId").encode()
+        system_attributes[name] = validated_fifo_id(parameters, name) or sha256(body).hexdigest()
+    group_id = validated_fifo_id(parameters, "MessageGroupId").encode()
     attributes = parse_message_attributes(parameters, ATTRIBUTES_MAX, "InvalidParameterValue")
-    message = AwsMessage(body, attributes, group, system)
-    if message.size_bytes > (most := numeric_attribute(queue, "MaximumMessageSize")):
-        why = f"One or more parameters are invalid. Reason: Message must be shorter than {most} bytes."
-        raise AwsError("InvalidParameterValue", why)
+    message = AwsMessage(body, attributes, group_id, system_attributes)
+    if message.size_bytes > (max_bytes := numeric_attribute(queue, "MaximumMessageSize")):
+        error_message = f"One or more parameters are invalid. Reason: Message must be shorter than {max_bytes} bytes."
+        raise AwsError("InvalidParameterValue", error_message)
     return message, None if queue.is_fifo else parameters.number("DelaySeconds", 0, DELAY_S_MAX)
 
 
@@ -95,20 +97,24 @@ async def _send_messages(
 ) -> list[ActionResult | Failure]:
     outcomes = zip(messages, await call.store.writer.send(queue, messages), strict=True)
     return [
-        _send_result(each[0], sent) if isinstance(sent, SentAwsMessage) else sent
-        for each, sent in outcomes
+        _send_result(message_with_delay[0], outcome)
+        if isinstance(outcome, SentAwsMessage)
+        else outcome
+        for message_with_delay, outcome in outcomes
     ]
 
 
-def _send_result(message: AwsMessage, sent: SentAwsMessage) -> ActionResult:
-    trace = message.system.get(TRACE_ATTRIBUTE)
-    system = {TRACE_ATTRIBUTE: MessageAttribute("String", trace.encode())} if trace else {}
+def _send_result(message: AwsMessage, sent_message: SentAwsMessage) -> ActionResult:
+    trace_header = message.system.get(TRACE_ATTRIBUTE)
+    system_attributes = (
+        {TRACE_ATTRIBUTE: MessageAttribute("String", trace_header.encode())} if trace_header else {}
+    )
     return {
-        "MessageId": sent.id,
-        "SequenceNumber": sent.sequence_number,
+        "MessageId": sent_message.id,
+        "SequenceNumber": sent_message.sequence_number,
         "MD5OfMessageBody": md5_of(message.body),
         "MD5OfMessageAttributes": md5_of_attributes(message.attributes),
-        "MD5OfMessageSystemAttributes": md5_of_attributes(system),
+        "MD5OfMessageSystemAttributes": md5_of_attributes(system_attributes),
     }
 
 
@@ -123,8 +129,8 @@ async def _send_message(call: AwsCall) -> ActionResult:
 async def _send_message_batch(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue(cached=True)
     entries = call.batch_entries()
-    for each in entries.values():
-        _check_fifo_parameters(queue, each)
+    for entry in entries.values():
+        _check_fifo_parameters(queue, entry)
     check_batch_size(entries, "MessageBody", MESSAGE_BYTES_MAX)
     return await call.run_batch(
         entries, partial(_parse_message, call, queue), partial(_send_messages, call, queue)

@@ -43,36 +43,41 @@ class SignedRequest(NamedTuple):
 
 def parse_authorization(authorization: str) -> AwsSignature | None:
     """Parse an Authorization header, or return None if it is not a Version 4 signature."""
-    found = _AUTHORIZATION.fullmatch(authorization)
-    return AwsSignature(*found.groups()) if found else None
+    match = _AUTHORIZATION.fullmatch(authorization)
+    return AwsSignature(*match.groups()) if match else None
 
 
 def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: float) -> None:
     """Raise AwsError unless the signature is correct, is recent, and covers the required headers."""
-    values: dict[str, list[bytes]] = {}
+    values_by_header: dict[str, list[bytes]] = {}
     for name, value in request.headers:
-        values.setdefault(name.decode("latin-1"), []).append(b" ".join(value.split()))
-    names = signature.signed_headers.split(";")
-    needed = {"host", "x-amz-date", *({"x-amz-target"} & values.keys())}
-    if not needed <= set(names) <= values.keys() or len(set(names)) < len(names):
-        why = (
-            f"SignedHeaders must name {', '.join(sorted(needed))}, and only headers that are sent."
-        )
-        raise AwsError("IncompleteSignature", why)
-    time = values["x-amz-date"][0].decode("latin-1")
+        values_by_header.setdefault(name.decode("latin-1"), []).append(b" ".join(value.split()))
+    signed_headers = signature.signed_headers.split(";")
+    required_headers = {"host", "x-amz-date", *({"x-amz-target"} & values_by_header.keys())}
+    if not required_headers <= set(signed_headers) <= values_by_header.keys() or len(
+        set(signed_headers)
+    ) < len(signed_headers):
+        error_message = f"SignedHeaders must name {', '.join(sorted(required_headers))}, and only headers that are sent."
+        raise AwsError("IncompleteSignature", error_message)
+    time = values_by_header["x-amz-date"][0].decode("latin-1")
     _check_request_time(time, signature.date, now_s)
-    canonical = (
+    canonical_request = (
         request.method.encode(),
         quote(request.path, safe="/~").encode(),
         _canonical_query(request.query).encode(),
-        b"".join(name.encode("latin-1") + b":" + b",".join(values[name]) + b"\n" for name in names),
+        b"".join(
+            name.encode("latin-1") + b":" + b",".join(values_by_header[name]) + b"\n"
+            for name in signed_headers
+        ),
         signature.signed_headers.encode("latin-1"),
         sha256(request.body).hexdigest().encode(),
     )
     scope = signature.date, signature.region, signature.service, "aws4_request"
-    text = "\n".join((_ALGORITHM, time, "/".join(scope), sha256(b"\n".join(canonical)).hexdigest()))
+    string_to_sign = "\n".join(
+        (_ALGORITHM, time, "/".join(scope), sha256(b"\n".join(canonical_request)).hexdigest())
+    )
     digest = f"AWS4{secret}".encode()
-    for part in (*scope, text):
+    for part in (*scope, string_to_sign):
         digest = hmac.digest(digest, part.encode(), "sha256")
     if not hmac.compare_digest(digest.hex(), signature.digest):
         raise AwsError(
@@ -89,17 +94,17 @@ def _check_request_time(time: str, date: str, now_s: float) -> None:
         raise AwsError("IncompleteSignature", "X-Amz-Date must be YYYYMMDDTHHMMSSZ.") from None
     if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not time.startswith(date):
         now = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
-        why = (
+        error_message = (
             f"The request was signed at {time} for {date}, but it is now {now}."
             " The times may differ by at most 15 minutes."
         )
-        raise AwsError("RequestExpired", why)
+        raise AwsError("RequestExpired", error_message)
 
 
 def _canonical_query(query: bytes) -> str:
     fields = (field.partition(b"=")[::2] for field in query.split(b"&") if field)
-    pairs = sorted(
+    encoded_fields = sorted(
         [quote(unquote_to_bytes(part.replace(b"+", b" ")), safe="~") for part in field]
         for field in fields
     )
-    return "&".join(map("=".join, pairs))
+    return "&".join(map("=".join, encoded_fields))

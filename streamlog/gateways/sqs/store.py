@@ -85,9 +85,9 @@ class ResourceStore:
 
     async def close(self) -> None:
         """Close the clients without waiting, because no caller is waiting for unsent messages."""
-        for each in (self._client, *self._long_poll_counts):
+        for client in (self._client, *self._long_poll_counts):
             with suppress(ClientError):
-                await each.close(0)
+                await client.close(0)
 
     async def run_in_thread(self, work: Callable[[], T]) -> T:
         """Run a long computation in a thread. Each API key occupies at most one thread at a time."""
@@ -132,11 +132,13 @@ class ResourceStore:
 
         The answer is cached for CACHE_S.
         """
-        until_s, is_allowed = self._may_send_cache.get(key := " ".join(queues), (0.0, False))
-        if time.monotonic() >= until_s:
+        expires_at_s, is_allowed = self._may_send_cache.get(key := " ".join(queues), (0.0, False))
+        if time.monotonic() >= expires_at_s:
             is_allowed = False
             with suppress(PermissionDenied, AuthenticationFailed):
-                await self.check_may_send([each for each in queues if await self.find(SQS, each)])
+                await self.check_may_send(
+                    [queue for queue in queues if await self.find(SQS, queue)]
+                )
                 is_allowed = True
             if len(self._may_send_cache) >= CACHED_MAX:
                 self._may_send_cache.clear()
@@ -152,9 +154,9 @@ class ResourceStore:
         if not is_valid_name(service, name):
             return None
         key = stored_name(service, name)
-        known = self._resource_cache.get(key) if cached else None
-        if known and time.monotonic() < known.described_at_s + CACHE_S:
-            return known
+        cached_resource = self._resource_cache.get(key) if cached else None
+        if cached_resource and time.monotonic() < cached_resource.described_at_s + CACHE_S:
+            return cached_resource
         return await self.describe(key)
 
     async def describe(self, key: str) -> AwsResource | None:
@@ -182,9 +184,9 @@ class ResourceStore:
     async def list_names(self, service: str, prefix: str = "") -> list[str]:
         """Return the sorted names of the service's queues or topics that begin with the prefix."""
         names = []
-        for each in await self._admin.list_queues(f"{service}."):
-            is_cut = len(each.name) == STORED_NAME_MAX
-            resource = await self.describe(each.name) if is_cut else AwsResource(each)
+        for queue in await self._admin.list_queues(f"{service}."):
+            is_name_truncated = len(queue.name) == STORED_NAME_MAX
+            resource = await self.describe(queue.name) if is_name_truncated else AwsResource(queue)
             if (
                 resource
                 and is_valid_name(service, resource.name)
@@ -196,11 +198,14 @@ class ResourceStore:
     async def list_resources(self, service: str) -> list[AwsResource]:
         """Return all queues or topics of the service, sorted by name."""
         names = await self.list_names(service)
-        found = list[AwsResource]()
-        for first in range(0, len(names), CALLS_AT_ONCE):
-            calls = (self.find(service, name) for name in names[first : first + CALLS_AT_ONCE])
-            found += filter(None, await asyncio.gather(*calls))
-        return found
+        resources = list[AwsResource]()
+        for chunk_start in range(0, len(names), CALLS_AT_ONCE):
+            calls = (
+                self.find(service, name)
+                for name in names[chunk_start : chunk_start + CALLS_AT_ONCE]
+            )
+            resources += filter(None, await asyncio.gather(*calls))
+        return resources
 
     async def create(
         self, binding: Binding, retention_s: int, settings: Mapping[str, str], labels: LabelChanges
@@ -214,31 +219,31 @@ class ResourceStore:
         try:
             # One partition, within which ids are unique and offsets rise.
             await self._admin.create_topic(name, partitions=1, config=config)
-            was_there = False
+            was_topic_present = False
         except TopicExists:
-            was_there = True
+            was_topic_present = True
         try:
-            created = await self._admin.create_queue(
+            was_created = await self._admin.create_queue(
                 name, bindings=[binding], settings=settings, labels=_labels_to_set(labels)
             )
         except QueueExists:
             return False
-        if was_there:
+        if was_topic_present:
             await self._admin.alter_topic(name, config=config)
         self._clear_cache()
-        return created
+        return was_created
 
     async def alter(
         self, resource: AwsResource, labels: LabelChanges, settings: Mapping[str, str] | None = None
     ) -> None:
         """Change labels and settings atomically, and leave all other labels unchanged."""
-        removed = [key for key, value in labels.items() if value is None]
+        removed_labels = [key for key, value in labels.items() if value is None]
         try:
             await self._admin.alter_queue(
                 resource.stored_name,
                 settings=settings,
                 labels=_labels_to_set(labels),
-                remove_labels=removed,
+                remove_labels=removed_labels,
             )
         finally:
             self._clear_cache()
@@ -280,9 +285,11 @@ class ResourceStore:
             config = (await self._admin.describe_topic(resource.stored_name)).config
         except (PermissionDenied, TopicUnknown):
             return None
-        stored = TopicConfig.from_stored({e.key: e.value for e in config if e.overridden})
-        kept_ms = stored.effective_retention_ms
-        return kept_ms // 1_000 if kept_ms > 0 else None
+        topic_config = TopicConfig.from_stored(
+            {setting.key: setting.value for setting in config if setting.overridden}
+        )
+        retention_ms = topic_config.effective_retention_ms
+        return retention_ms // 1_000 if retention_ms > 0 else None
 
     async def set_retention(self, resource: AwsResource, retention_s: int) -> None:
         """Set the retention time of the resource's topic."""
@@ -308,14 +315,14 @@ class ResourceStore:
         Only about as many delayed messages are cancelled as there were when the call began.
         """
         name = queue.stored_name
-        delayed = await self.count_delayed(queue)
+        delayed_count = await self.count_delayed(queue)
         await self._admin.purge_queue(name)  # Without this permission, nothing is cancelled.
-        for _ in range(0, delayed, CALLS_AT_ONCE):
+        for _ in range(0, delayed_count, CALLS_AT_ONCE):
             page = await self._client.list_scheduled(name, limit=CALLS_AT_ONCE)
             await asyncio.gather(
-                *(self._client.cancel_scheduled(name, m.id) for m in page.messages)
+                *(self._client.cancel_scheduled(name, message.id) for message in page.messages)
             )
-        if delayed:  # Some may have come due meanwhile.
+        if delayed_count:  # Some may have come due meanwhile.
             await self._admin.purge_queue(name)
 
     async def count_delayed(self, queue: AwsResource) -> int:
@@ -329,13 +336,18 @@ class ResourceStore:
 
         Long polls use separate connections, so they never block the send that they are waiting for.
         """
-        polls = self._long_poll_counts
-        client = next((each for each in polls if polls[each] < POLLS_MAX), None) or self._connect()
-        polls[client] = polls.get(client, 0) + 1
+        poll_counts = self._long_poll_counts
+        client = (
+            next(
+                (candidate for candidate in poll_counts if poll_counts[candidate] < POLLS_MAX), None
+            )
+            or self._connect()
+        )
+        poll_counts[client] = poll_counts.get(client, 0) + 1
         try:
             return await ReceiptClient(client).receive(queue, count, wait_ms, lease_ms)
         finally:
-            polls[client] -= 1
+            poll_counts[client] -= 1
 
 
 def _retention_settings(retention_s: int) -> dict[str, int]:

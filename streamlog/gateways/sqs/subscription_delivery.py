@@ -112,7 +112,7 @@ class SubscriptionDeliverer:
             )
         if owner and keys.verifies_signatures and claim != self._verified_ownership_claim:
             proofs = {subscription.proof, *subscription.further_proofs}
-            if not any(each.sign(claim) in proofs for each in stores):
+            if not any(store.sign(claim) in proofs for store in stores):
                 raise DeliveryBlocked(
                     f"No key of {owner} at this gateway has signed the subscription. {_TAKE_OWNERSHIP_HINT}"
                 )
@@ -125,18 +125,31 @@ class SubscriptionDeliverer:
         The label also gets signatures of the subscription by the owner's newest API keys. Call
         `owner_store` first, which checks that the owner has signed the subscription before.
         """
-        saved = self.subscription
-        proofs = saved.further_proofs
+        saved_subscription = self.subscription
+        proofs = saved_subscription.further_proofs
         if (
-            saved.proof
-            and (claim := saved.ownership_claim(self.topic)) == self._verified_ownership_claim
+            saved_subscription.proof
+            and (claim := saved_subscription.ownership_claim(self.topic))
+            == self._verified_ownership_claim
         ):
-            newest = (await self._keys.stores_of_owner(saved.owner))[-PROOFS_MAX // 2 :]
-            own = [proof for each in newest if (proof := each.sign(claim)) != saved.proof]
-            if not {*own} <= {*proofs}:
-                proofs = tuple(dict.fromkeys((*own, *proofs)))[:PROOFS_MAX]
-        now = replace(saved, position=self.position, further_proofs=proofs)
-        return now.progress_label(self.topic) if now != saved or self.save_denied_reason else {}
+            newest_key_stores = (await self._keys.stores_of_owner(saved_subscription.owner))[
+                -PROOFS_MAX // 2 :
+            ]
+            new_proofs = [
+                proof
+                for store in newest_key_stores
+                if (proof := store.sign(claim)) != saved_subscription.proof
+            ]
+            if not {*new_proofs} <= {*proofs}:
+                proofs = tuple(dict.fromkeys((*new_proofs, *proofs)))[:PROOFS_MAX]
+        updated_subscription = replace(
+            saved_subscription, position=self.position, further_proofs=proofs
+        )
+        return (
+            updated_subscription.progress_label(self.topic)
+            if updated_subscription != saved_subscription or self.save_denied_reason
+            else {}
+        )
 
     async def _deliver_next(self, store: ResourceStore) -> None:
         if self.save_denied_reason:
@@ -157,13 +170,17 @@ class SubscriptionDeliverer:
                 records, end_offset = await store.reader.read(
                     topic, self.position, self._target_offset
                 )
-                found = (SnsNotification.from_record(topic, each) for each in records)
-                for step in split_into_delivery_batches(
-                    [each for each in found if each.is_addressed_to(subscription)]
+                notifications = (SnsNotification.from_record(topic, record) for record in records)
+                for batch in split_into_delivery_batches(
+                    [
+                        notification
+                        for notification in notifications
+                        if notification.is_addressed_to(subscription)
+                    ]
                 ):
-                    if dropped := await deliver_batch(store, subscription, step):
-                        self._warn("messages_dropped", dropped)
-                    self._advance_delivered_offset(step[-1].offset + 1)
+                    if dropped_summary := await deliver_batch(store, subscription, batch):
+                        self._warn("messages_dropped", dropped_summary)
+                    self._advance_delivered_offset(batch[-1].offset + 1)
                 self._advance_delivered_offset(end_offset)
         except AuthenticationFailed:
             store.mark_login_refused()  # The key was revoked. The owner may have another one.
@@ -172,9 +189,15 @@ class SubscriptionDeliverer:
     async def _reload_subscription(self, store: ResourceStore) -> None:
         """Reload the subscription, which other gateways may have changed, and stop if it is gone."""
         topic = await store.find(SNS, self.topic.name, cached=True)
-        is_same = topic and topic.description.created_at_ms == self.topic.description.created_at_ms
-        if topic and is_same and (found := subscriptions_of(topic).get(self.subscription.id)):
-            self.update(topic, found)
+        is_same_topic = (
+            topic and topic.description.created_at_ms == self.topic.description.created_at_ms
+        )
+        if (
+            topic
+            and is_same_topic
+            and (subscription := subscriptions_of(topic).get(self.subscription.id))
+        ):
+            self.update(topic, subscription)
         else:
             self._target_offset = self.position
 
@@ -185,5 +208,7 @@ class SubscriptionDeliverer:
 
     def _warn(self, event: str, reason: str) -> None:
         subscription = self.subscription
-        where = {"topic": self.topic.name, "subscription": subscription.id}
-        self._log.warn(event, subscription.owner, **where, owner=subscription.owner, reason=reason)
+        log_fields = {"topic": self.topic.name, "subscription": subscription.id}
+        self._log.warn(
+            event, subscription.owner, **log_fields, owner=subscription.owner, reason=reason
+        )

@@ -108,7 +108,7 @@ class SnsSubscription:
         Its length is fixed, so that an update always fits into the topic's limited space for labels.
         """
         width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
-        proofs = "".join(f" {each}" for each in self.further_proofs).ljust(width)
+        proofs = "".join(f" {proof}" for proof in self.further_proofs).ljust(width)
         return {
             _DELIVERED_LABEL_PREFIX
             + self.tag: f"{self.position:012d}{_creation_time_suffix(topic)}{proofs}"
@@ -125,23 +125,45 @@ class SnsSubscription:
 
 def subscriptions_of(topic: AwsResource) -> dict[str, SnsSubscription]:
     """Parse an SNS topic's subscriptions from its labels, by id. Malformed labels are ignored."""
-    fields: dict[str, dict[str, str]] = {}
+    fields_by_id: dict[str, dict[str, str]] = {}
     for key, value in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items():
-        id_, _, field = key.partition(".")
-        fields.setdefault(id_, {})[field] = mask_endpoint(value) if field == "Endpoint" else value
-    whole = (pair for pair in fields.items() if {"Protocol", "Endpoint"} <= pair[1].keys())
-    return {id_: _with_owner_and_position(topic, SnsSubscription(id_, each)) for id_, each in whole}
+        subscription_id, _, field = key.partition(".")
+        fields_by_id.setdefault(subscription_id, {})[field] = (
+            mask_endpoint(value) if field == "Endpoint" else value
+        )
+    complete_entries = (
+        id_and_fields
+        for id_and_fields in fields_by_id.items()
+        if {"Protocol", "Endpoint"} <= id_and_fields[1].keys()
+    )
+    return {
+        subscription_id: _with_owner_and_position(
+            topic, SnsSubscription(subscription_id, subscription_fields)
+        )
+        for subscription_id, subscription_fields in complete_entries
+    }
 
 
-def _with_owner_and_position(topic: AwsResource, bare: SnsSubscription) -> SnsSubscription:
+def _with_owner_and_position(topic: AwsResource, subscription: SnsSubscription) -> SnsSubscription:
     labels = topic.description.labels
-    since, _, rest = labels.get(_OWNER_LABEL_PREFIX + bare.tag, "").partition(" ")
-    proof, _, owner = rest.partition(" ")
-    delivered, _, proofs = labels.get(_DELIVERED_LABEL_PREFIX + bare.tag, "").partition(" ")
-    offsets = since, delivered.removesuffix(_creation_time_suffix(topic))
-    position = max(parse_bounded_int(each, 0, _OFFSET_MAX) or 0 for each in offsets)
-    further = tuple(proofs.split()[:PROOFS_MAX])
-    return SnsSubscription(bare.id, bare.fields, owner, proof, further, position)
+    start_offset_text, _, proof_and_owner = labels.get(
+        _OWNER_LABEL_PREFIX + subscription.tag, ""
+    ).partition(" ")
+    proof, _, owner = proof_and_owner.partition(" ")
+    delivered_offset_text, _, proofs = labels.get(
+        _DELIVERED_LABEL_PREFIX + subscription.tag, ""
+    ).partition(" ")
+    offset_texts = (
+        start_offset_text,
+        delivered_offset_text.removesuffix(_creation_time_suffix(topic)),
+    )
+    position = max(
+        parse_bounded_int(offset_text, 0, _OFFSET_MAX) or 0 for offset_text in offset_texts
+    )
+    further_proofs = tuple(proofs.split()[:PROOFS_MAX])
+    return SnsSubscription(
+        subscription.id, subscription.fields, owner, proof, further_proofs, position
+    )
 
 
 def mask_endpoint(endpoint: str) -> str:
@@ -155,15 +177,15 @@ def mask_endpoint(endpoint: str) -> str:
 
 def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:
     """Return the label changes that mask the passwords which earlier releases stored in endpoints."""
-    stored = (
-        pair
-        for pair in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items()
-        if pair[0].endswith(".Endpoint")
+    endpoint_labels = (
+        key_and_url
+        for key_and_url in topic.labels_with_prefix(_FIELD_LABEL_PREFIX).items()
+        if key_and_url[0].endswith(".Endpoint")
     )
     return {
-        _FIELD_LABEL_PREFIX + key: text
-        for key, url in stored
-        if (text := mask_endpoint(url)) != url
+        _FIELD_LABEL_PREFIX + key: masked_url
+        for key, url in endpoint_labels
+        if (masked_url := mask_endpoint(url)) != url
     }
 
 
@@ -177,10 +199,10 @@ def _creation_time_suffix(topic: AwsResource) -> str:
 
 def stale_position_removals(topic: AwsResource) -> LabelChanges:
     """Return the label changes that delete the saved delivery offsets of removed subscriptions."""
-    in_use = {each.tag for each in subscriptions_of(topic).values()}
+    tags_in_use = {subscription.tag for subscription in subscriptions_of(topic).values()}
     return {
         _DELIVERED_LABEL_PREFIX + tag: None
-        for tag in topic.labels_with_prefix(_DELIVERED_LABEL_PREFIX).keys() - in_use
+        for tag in topic.labels_with_prefix(_DELIVERED_LABEL_PREFIX).keys() - tags_in_use
     }
 
 

@@ -87,9 +87,9 @@ def check_max_message_size_allowed(
     message_bytes: int, subscriptions: Collection[SnsSubscription]
 ) -> None:
     """Raise AwsError unless a topic with these subscriptions may have this MaximumMessageSize."""
-    is_unfit = any(each.is_pending for each in subscriptions)
+    has_pending_subscription = any(subscription.is_pending for subscription in subscriptions)
     if message_bytes > TOPIC_MESSAGE_BYTES and (
-        is_unfit or len(subscriptions) > LARGE_TOPIC_SUBSCRIPTIONS_MAX
+        has_pending_subscription or len(subscriptions) > LARGE_TOPIC_SUBSCRIPTIONS_MAX
     ):
         raise AwsError(
             "InvalidParameter",
@@ -103,29 +103,37 @@ def _check_filter(subscription: SnsSubscription) -> None:
         filter_policy.compile_policy(text, on_body=subscription.filters_body)
 
 
-def _check_label_space(topic: AwsResource, changed: SnsSubscription, error: str) -> None:
+def _check_label_space(
+    topic: AwsResource, changed_subscription: SnsSubscription, error_name: str
+) -> None:
     """Raise AwsError if a subscription would exceed its owner's share of the topic's label space.
 
-    A topic stores its subscriptions in labels of limited total size. `error` is the error's name.
+    A topic stores its subscriptions in labels of limited total size. `error_name` is the error's name.
     """
-    present = subscriptions_of(topic)
-    before = (
-        labels_size_bytes(present[changed.id].all_labels(topic)) if changed.id in present else 0
+    current_subscriptions = subscriptions_of(topic)
+    old_size_bytes = (
+        labels_size_bytes(current_subscriptions[changed_subscription.id].all_labels(topic))
+        if changed_subscription.id in current_subscriptions
+        else 0
     )
-    used = labels_size_bytes(topic.description.labels)
-    held = sum(
-        labels_size_bytes(each.all_labels(topic))
-        for each in present.values()
-        if each.owner == changed.owner
+    used_bytes = labels_size_bytes(topic.description.labels)
+    owner_bytes = sum(
+        labels_size_bytes(subscription.all_labels(topic))
+        for subscription in current_subscriptions.values()
+        if subscription.owner == changed_subscription.owner
     )
-    room = shares.available_to_user(LABEL_BYTES, used, held)
-    if not changed.proof:  # Without keys, all callers are one user and need no reserve.
-        room = max(0, shares.limit_with_reserve(LABEL_BYTES) - used)
-    if (needed := labels_size_bytes(changed.all_labels(topic)) - before) > room:
+    available_bytes = shares.available_to_user(LABEL_BYTES, used_bytes, owner_bytes)
+    if (
+        not changed_subscription.proof
+    ):  # Without keys, all callers are one user and need no reserve.
+        available_bytes = max(0, shares.limit_with_reserve(LABEL_BYTES) - used_bytes)
+    if (
+        needed_bytes := labels_size_bytes(changed_subscription.all_labels(topic)) - old_size_bytes
+    ) > available_bytes:
         raise AwsError(
-            error,
-            f"The subscription needs {needed:,} more bytes of the topic's labels, and {room:,} are"
-            f" free{shares.describe_user_share(changed.owner, held)}. Remove subscriptions or shorten policies.",
+            error_name,
+            f"The subscription needs {needed_bytes:,} more bytes of the topic's labels, and {available_bytes:,} are"
+            f" free{shares.describe_user_share(changed_subscription.owner, owner_bytes)}. Remove subscriptions or shorten policies.",
         )
 
 
@@ -138,8 +146,10 @@ async def _assign_to_caller(
     """
     await call.store.check_may_read(topic)
     await call.store.check_may_send(subscription.destinations)
-    owned = replace(subscription, owner=await call.store.identify_user())
-    return replace(owned, proof=call.store.sign(owned.ownership_claim(topic)))
+    owned_subscription = replace(subscription, owner=await call.store.identify_user())
+    return replace(
+        owned_subscription, proof=call.store.sign(owned_subscription.ownership_claim(topic))
+    )
 
 
 def _ownership_labels(topic: AwsResource, subscription: SnsSubscription) -> LabelChanges:
@@ -160,35 +170,57 @@ async def _subscribe(call: AwsCall) -> ActionResult:
         endpoint
     )  # The gateway never calls a URL, so it has no use for a password.
     _check_endpoint(topic, protocol, endpoint)
-    requested = attributes.validate_attributes(
+    requested_values = attributes.validate_attributes(
         attributes.SUBSCRIPTION_RULES, parameters.text_map("Attributes"), SNS
     )
-    id_ = deterministic_uuid(topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint)
+    subscription_id = deterministic_uuid(
+        topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint
+    )
     address = {"Protocol": protocol, "Endpoint": endpoint}
-    new = SnsSubscription(id_, {**address, **requested})
-    _check_filter(new)
-    every = subscriptions_of(topic)
+    new_subscription = SnsSubscription(subscription_id, {**address, **requested_values})
+    _check_filter(new_subscription)
+    subscriptions_by_id = subscriptions_of(topic)
     # Earlier releases derived the id from the password too.
-    same = (each for each in every.values() if {*each.fields.items()} >= {*address.items()})
-    present = every.get(id_) or next(same, None)
-    if present and any(
-        _attributes_with_defaults(present).get(key, "") != value for key, value in requested.items()
+    same_address_matches = (
+        subscription
+        for subscription in subscriptions_by_id.values()
+        if {*subscription.fields.items()} >= {*address.items()}
+    )
+    existing_subscription = subscriptions_by_id.get(subscription_id) or next(
+        same_address_matches, None
+    )
+    if existing_subscription and any(
+        _attributes_with_defaults(existing_subscription).get(key, "") != value
+        for key, value in requested_values.items()
     ):
         raise invalid_parameter(
-            "Attributes", requested, "Subscription already exists with different attributes"
+            "Attributes", requested_values, "Subscription already exists with different attributes"
         )
-    owned = await _assign_to_caller(call, topic, present or new)
-    if owned != present:
-        _check_label_space(topic, owned, "SubscriptionLimitExceeded")
-        if present is None:
-            check_max_message_size_allowed(topic_message_bytes_max(topic), [*every.values(), owned])
-            owned = replace(owned, position=await call.store.reader.find_offset(topic))
-        fields = {} if present else owned.field_labels(_FIELDS)
+    owned_subscription = await _assign_to_caller(
+        call, topic, existing_subscription or new_subscription
+    )
+    if owned_subscription != existing_subscription:
+        _check_label_space(topic, owned_subscription, "SubscriptionLimitExceeded")
+        if existing_subscription is None:
+            check_max_message_size_allowed(
+                topic_message_bytes_max(topic), [*subscriptions_by_id.values(), owned_subscription]
+            )
+            owned_subscription = replace(
+                owned_subscription, position=await call.store.reader.find_offset(topic)
+            )
+        fields = {} if existing_subscription else owned_subscription.field_labels(_FIELDS)
         await call.store.alter(
-            topic, {**stale_position_removals(topic), **fields, **_ownership_labels(topic, owned)}
+            topic,
+            {
+                **stale_position_removals(topic),
+                **fields,
+                **_ownership_labels(topic, owned_subscription),
+            },
         )
         call.fan_out.mark_changed(topic)
-    return {"SubscriptionArn": _subscription_summary(call, topic, owned)["SubscriptionArn"]}
+    return {
+        "SubscriptionArn": _subscription_summary(call, topic, owned_subscription)["SubscriptionArn"]
+    }
 
 
 async def _find_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription] | None:
@@ -203,14 +235,14 @@ async def _find_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscriptio
 
 
 async def _require_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription]:
-    if (found := await _find_subscription(call)) is None:
+    if (topic_and_subscription := await _find_subscription(call)) is None:
         raise AwsError("NotFound", "Subscription does not exist")
-    return found
+    return topic_and_subscription
 
 
 async def _unsubscribe(call: AwsCall) -> ActionResult:
-    if found := await _find_subscription(call):
-        topic, subscription = found
+    if topic_and_subscription := await _find_subscription(call):
+        topic, subscription = topic_and_subscription
         await call.store.alter(topic, dict.fromkeys(subscription.all_labels(topic)))
     return {}
 
@@ -233,35 +265,44 @@ async def _get_attributes(call: AwsCall) -> ActionResult:
 
 
 async def _set_attributes(call: AwsCall) -> ActionResult:
-    topic, present = await _require_subscription(call)
-    requested = {
+    topic, existing_subscription = await _require_subscription(call)
+    requested_values = {
         call.parameters.required_text("AttributeName"): call.parameters.text("AttributeValue")
     }
     fields = {
-        **present.fields,
-        **attributes.validate_attributes(attributes.SUBSCRIPTION_RULES, requested, SNS),
+        **existing_subscription.fields,
+        **attributes.validate_attributes(attributes.SUBSCRIPTION_RULES, requested_values, SNS),
     }
-    _check_filter(changed := replace(present, fields=fields))
-    owned = await _assign_to_caller(call, topic, changed)  # Any change needs all the permissions.
-    if "RedrivePolicy" in requested:
-        changed = owned
-        labels = _ownership_labels(topic, owned)
+    _check_filter(changed_subscription := replace(existing_subscription, fields=fields))
+    owned_subscription = await _assign_to_caller(
+        call, topic, changed_subscription
+    )  # Any change needs all the permissions.
+    if "RedrivePolicy" in requested_values:
+        changed_subscription = owned_subscription
+        labels = _ownership_labels(topic, owned_subscription)
     else:
-        both = {"FilterPolicy", "FilterPolicyScope"}  # They are written as they were checked.
-        labels = changed.field_labels(both if both & requested.keys() else requested)
-    _check_label_space(topic, changed, "FilterPolicyLimitExceeded")
+        filter_fields = {
+            "FilterPolicy",
+            "FilterPolicyScope",
+        }  # They are written as they were checked.
+        labels = changed_subscription.field_labels(
+            filter_fields if filter_fields & requested_values.keys() else requested_values
+        )
+    _check_label_space(topic, changed_subscription, "FilterPolicyLimitExceeded")
     await call.store.alter(topic, labels)
     call.fan_out.mark_changed(topic)
     return {}
 
 
 def _subscription_page(call: AwsCall, topics: Iterable[AwsResource]) -> ActionResult:
-    every = (
-        _subscription_summary(call, t, each)
-        for t in topics
-        for each in subscriptions_of(t).values()
+    summaries = (
+        _subscription_summary(call, topic, subscription)
+        for topic in topics
+        for subscription in subscriptions_of(topic).values()
     )
-    page, token = call.paginate({each["SubscriptionArn"]: each for each in every}, PAGE_SIZE)
+    page, token = call.paginate(
+        {summary["SubscriptionArn"]: summary for summary in summaries}, PAGE_SIZE
+    )
     return {"Subscriptions": page, "NextToken": token}
 
 

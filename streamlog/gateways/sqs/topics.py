@@ -40,40 +40,44 @@ def _current_attributes(topic: AwsResource) -> dict[str, str]:
     return {"DisplayName": "", **fifo, **topic.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX)}
 
 
-def _validate_attributes(name: str, requested: Mapping[str, str]) -> dict[str, str]:
+def _validate_attributes(name: str, requested_values: Mapping[str, str]) -> dict[str, str]:
     rules = attributes.FIFO_TOPIC_RULES if name.endswith(".fifo") else attributes.TOPIC_RULES
-    return attributes.validate_attributes(rules, requested, SNS)
+    return attributes.validate_attributes(rules, requested_values, SNS)
 
 
-def _attribute_labels(requested: Mapping[str, str]) -> LabelChanges:
-    return {ATTRIBUTE_LABEL_PREFIX + key: value or None for key, value in requested.items()}
+def _attribute_labels(requested_values: Mapping[str, str]) -> LabelChanges:
+    return {ATTRIBUTE_LABEL_PREFIX + key: value or None for key, value in requested_values.items()}
 
 
-def _validated_tag_labels(call: AwsCall, present: Mapping[str, str]) -> LabelChanges:
-    added = {each.text("Key"): each.text("Value") for each in call.parameters.structures("Tags")}
-    if len({*present, *added}) > TAGS_MAX:
-        why = "Could not complete request: tag quota of per resource exceeded"
-        raise AwsError("TagLimitExceeded", why)
-    return tag_labels(added)
+def _validated_tag_labels(call: AwsCall, current_tags: Mapping[str, str]) -> LabelChanges:
+    new_tags = {tag.text("Key"): tag.text("Value") for tag in call.parameters.structures("Tags")}
+    if len({*current_tags, *new_tags}) > TAGS_MAX:
+        error_message = "Could not complete request: tag quota of per resource exceeded"
+        raise AwsError("TagLimitExceeded", error_message)
+    return tag_labels(new_tags)
 
 
 async def _create_topic(call: AwsCall) -> ActionResult:
     name = call.parameters.text("Name")
-    requested = _validate_attributes(name, call.parameters.text_map("Attributes"))
-    is_fifo = requested.pop("FifoTopic", "") == "true"
+    requested_values = _validate_attributes(name, call.parameters.text_map("Attributes"))
+    is_fifo = requested_values.pop("FifoTopic", "") == "true"
     if not is_valid_name(SNS, name) or is_fifo != name.endswith(".fifo"):
-        which = "Fifo Topic names must end with .fifo and" if is_fifo else "Topic names"
-        raise AwsError("InvalidParameter", f"{which} {_NAME_RULE_TEXT}")
-    labels = {NAME_LABEL: name, **_attribute_labels(requested), **_validated_tag_labels(call, {})}
+        error_prefix = "Fifo Topic names must end with .fifo and" if is_fifo else "Topic names"
+        raise AwsError("InvalidParameter", f"{error_prefix} {_NAME_RULE_TEXT}")
+    labels = {
+        NAME_LABEL: name,
+        **_attribute_labels(requested_values),
+        **_validated_tag_labels(call, {}),
+    }
     if (topic := await call.store.find(SNS, name)) is None:
         binding = binding_for_sns_topic(name)
         if not await call.store.create(binding, RETENTION_S, {"dead.letter.topic": ""}, labels):
             topic = await call.store.find(SNS, name)
     if topic and any(
-        _current_attributes(topic).get(key, "") != value for key, value in requested.items()
+        _current_attributes(topic).get(key, "") != value for key, value in requested_values.items()
     ):
         raise invalid_parameter(
-            "Attributes", requested, "Topic already exists with different attributes"
+            "Attributes", requested_values, "Topic already exists with different attributes"
         )
     return {"TopicArn": call.arn(SNS, name)}
 
@@ -98,16 +102,16 @@ async def _list_topics(call: AwsCall) -> ActionResult:
 async def _get_topic_attributes(call: AwsCall) -> ActionResult:
     topic = await call.requested_topic()
     arn = call.arn(SNS, topic.name)
-    pending = [s.is_pending for s in subscriptions_of(topic).values()]
-    known = {
+    pending_flags = [subscription.is_pending for subscription in subscriptions_of(topic).values()]
+    base_attributes = {
         "TopicArn": arn,
         "Owner": ACCOUNT,
         "Policy": json.dumps(default_topic_policy(arn)),
-        "SubscriptionsConfirmed": pending.count(False),
-        "SubscriptionsPending": pending.count(True),
+        "SubscriptionsConfirmed": pending_flags.count(False),
+        "SubscriptionsPending": pending_flags.count(True),
         "SubscriptionsDeleted": 0,
     }
-    return {"Attributes": {**known, **_current_attributes(topic)}}
+    return {"Attributes": {**base_attributes, **_current_attributes(topic)}}
 
 
 async def _set_topic_attributes(call: AwsCall) -> ActionResult:
@@ -115,15 +119,17 @@ async def _set_topic_attributes(call: AwsCall) -> ActionResult:
     name = call.parameters.required_text("AttributeName")
     if name == "FifoTopic":
         raise invalid_parameter("AttributeName", name, "The type of a topic can not be changed")
-    requested = _validate_attributes(topic.name, {name: call.parameters.text("AttributeValue")})
+    requested_values = _validate_attributes(
+        topic.name, {name: call.parameters.text("AttributeValue")}
+    )
     check_max_message_size_allowed(
-        int(requested.get("MaximumMessageSize", 0)), subscriptions_of(topic).values()
+        int(requested_values.get("MaximumMessageSize", 0)), subscriptions_of(topic).values()
     )
     await call.store.alter(
         topic,
         {
-            **_attribute_labels(requested),
-            **await call.store.deduplication_scope_labels(topic, requested),
+            **_attribute_labels(requested_values),
+            **await call.store.deduplication_scope_labels(topic, requested_values),
         },
     )
     return {}

@@ -49,8 +49,11 @@ class ResourceWriter:
         """
         if to.is_fifo:
             return await self._send_fifo(to, [message for message, _ in messages])
-        usual_s = to.delay_s
-        sends = (self._send_standard(to, each, usual_s if s is None else s) for each, s in messages)
+        default_delay_s = to.delay_s
+        sends = (
+            self._send_standard(to, message, default_delay_s if delay_s is None else delay_s)
+            for message, delay_s in messages
+        )
         return await asyncio.gather(*map(result_or_error, sends))
 
     async def send_copy(
@@ -94,16 +97,19 @@ class ResourceWriter:
             offset = (
                 await self._produce(destination, message, record_id) if earlier is None else earlier
             )
-            id_ = deterministic_uuid(
+            message_id = deterministic_uuid(
                 destination.stored_name, 0, offset, message.system["MessageDeduplicationId"]
             )
-            return SentAwsMessage(id_, sequence_number(offset), offset)
+            return SentAwsMessage(message_id, sequence_number(offset), offset)
 
         # All look-ups end before the first message is stored, so that the messages keep their order.
-        found = await asyncio.gather(
-            *(result_or_error(self._find_earlier_duplicate(destination, each)) for each in messages)
+        duplicate_offsets = await asyncio.gather(
+            *(
+                result_or_error(self._find_earlier_duplicate(destination, message))
+                for message in messages
+            )
         )
-        return await asyncio.gather(*map(result_or_error, map(send, messages, found)))
+        return await asyncio.gather(*map(result_or_error, map(send, messages, duplicate_offsets)))
 
     async def _find_earlier_duplicate(
         self, destination: AwsResource, message: AwsMessage
@@ -123,14 +129,14 @@ class ResourceWriter:
     async def _produce(
         self, destination: AwsResource, message: AwsMessage, record_id: str | None
     ) -> int:
-        place = await self._producer.send(
+        send_result = await self._producer.send(
             destination.stored_name,
             message.body,
             key=message.group_id or None,
             headers=message.headers(),
             record_id=record_id,
         )
-        return place.offset
+        return send_result.offset
 
     async def _schedule(
         self, destination: AwsResource, message: AwsMessage, delay_s: int, id_: str

@@ -47,9 +47,11 @@ KEY_WORDS_PER_WEIGHT: Final = 8
 
 def queue_locked_error(queue: CatalogQueue) -> StreamlogError:
     """Return the QUEUE_LOCKED error for a queue that is exclusive to another connection."""
-    why = f"cannot obtain exclusive access to locked queue {queue.name!r} in vhost {queue.vhost!r}"
+    error_message = (
+        f"cannot obtain exclusive access to locked queue {queue.name!r} in vhost {queue.vhost!r}"
+    )
     hint = "another connection owns it, or it was declared with another value of 'exclusive'"
-    return StreamlogError(Reason.QUEUE_LOCKED, f"{why}: {hint}")
+    return StreamlogError(Reason.QUEUE_LOCKED, f"{error_message}: {hint}")
 
 
 class CatalogDraft:
@@ -63,8 +65,8 @@ class CatalogDraft:
         self.topology = Topology(stored.entries())
         self._entry_limit = SharedLimit(ENTRIES_MAX)
         self._stored_queue_limit = SharedLimit(STORED_QUEUES_MAX)
-        for each in self.topology.entries.values():
-            self._add_to_owner_usage(each)
+        for entry in self.topology.entries.values():
+            self._add_to_owner_usage(entry)
         self._changed_entries: dict[bytes, CatalogEntry] = {}
         self._removed_keys: dict[bytes, None] = {}
 
@@ -86,37 +88,47 @@ class CatalogDraft:
 
     def apply_command(self, action: pb.Action, entry: CatalogEntry) -> bool:
         """Apply a command to the draft, and return whether it has changed anything."""
-        known = self.topology.entries.get(key := entry_key(entry))
-        if isinstance(entry, CatalogBinding) and isinstance(known, CatalogBinding) and known.stamp:
-            if entry.stamp < known.stamp:  # The command was held up, or its hub was deposed.
+        existing_entry = self.topology.entries.get(key := entry_key(entry))
+        if (
+            isinstance(entry, CatalogBinding)
+            and isinstance(existing_entry, CatalogBinding)
+            and existing_entry.stamp
+        ):
+            if (
+                entry.stamp < existing_entry.stamp
+            ):  # The command was held up, or its hub was deposed.
                 return False
             if action == pb.ACTION_DECLARE:
                 action = pb.ACTION_UPDATE
-                entry = known._replace(stamp=entry.stamp)
+                entry = existing_entry._replace(stamp=entry.stamp)
         if action == pb.ACTION_DECLARE:
-            return self._declare(entry, known)
-        if known is None or getattr(known, "queue_id", 0) != getattr(entry, "queue_id", 0):
+            return self._declare(entry, existing_entry)
+        if existing_entry is None or getattr(existing_entry, "queue_id", 0) != getattr(
+            entry, "queue_id", 0
+        ):
             return False
         if (
             isinstance(entry, CatalogQueue)
-            and isinstance(known, CatalogQueue)
+            and isinstance(existing_entry, CatalogQueue)
             and action != pb.ACTION_DELETE
         ):
-            return self._change_queue(action, entry, known)
+            return self._change_queue(action, entry, existing_entry)
         if action == pb.ACTION_UPDATE:
             self._put_entry(entry)
         elif (
             action == pb.ACTION_DELETE_IF_UNUSED
-            and isinstance(known, CatalogExchange)
-            and known.key in self.topology.matchers
+            and isinstance(existing_entry, CatalogExchange)
+            and existing_entry.key in self.topology.matchers
         ):
-            why = f"exchange {known.name!r} in vhost {known.vhost!r} in use: it has bindings"
-            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
+            error_message = f"exchange {existing_entry.name!r} in vhost {existing_entry.vhost!r} in use: it has bindings"
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, error_message)
         else:
             self._remove_with_dependents(key)
         return True
 
-    def _change_queue(self, action: pb.Action, entry: CatalogQueue, known: CatalogQueue) -> bool:
+    def _change_queue(
+        self, action: pb.Action, entry: CatalogQueue, existing_queue: CatalogQueue
+    ) -> bool:
         """Update, fence or conditionally delete a queue, and return whether it has changed.
 
         Only the fields that the action concerns are taken from `entry`, because the caller's copy may
@@ -124,12 +136,14 @@ class CatalogDraft:
         """
         if action == pb.ACTION_UPDATE:
             self._put_entry(
-                entry._replace(ends_when_empty=known.ends_when_empty, fence=known.fence)
+                entry._replace(
+                    ends_when_empty=existing_queue.ends_when_empty, fence=existing_queue.fence
+                )
             )
-        elif action == pb.ACTION_FENCE and entry.ends_when_empty == known.ends_when_empty:
-            self._put_entry(known._replace(fence=entry.fence))
-        elif action == pb.ACTION_DELETE_IF_UNUSED and entry.fence == known.fence != 0:
-            self._remove_with_dependents(entry_key(known))
+        elif action == pb.ACTION_FENCE and entry.ends_when_empty == existing_queue.ends_when_empty:
+            self._put_entry(existing_queue._replace(fence=entry.fence))
+        elif action == pb.ACTION_DELETE_IF_UNUSED and entry.fence == existing_queue.fence != 0:
+            self._remove_with_dependents(entry_key(existing_queue))
         else:
             return False
         return True
@@ -143,34 +157,34 @@ class CatalogDraft:
         if isinstance(queue, CatalogQueue) and queue.ends_when_empty:
             self._put_entry(queue._replace(ends_when_empty=False, fence=0))
 
-    def _declare(self, entry: CatalogEntry, known: CatalogEntry | None) -> bool:
+    def _declare(self, entry: CatalogEntry, existing_entry: CatalogEntry | None) -> bool:
         """Add an entry unless an equivalent one exists, and return whether it was added."""
         if isinstance(entry, CatalogExchange):
-            known = self.topology.exchange(entry.vhost, entry.name)
+            existing_entry = self.topology.exchange(entry.vhost, entry.name)
         elif isinstance(entry, CatalogVirtualHost) and entry.name == DEFAULT_VHOST:
-            known = entry
-        elif isinstance(entry, LiveRoute) and entry != known:
+            existing_entry = entry
+        elif isinstance(entry, LiveRoute) and entry != existing_entry:
             # The route's number of subscribers has changed.
-            known = None
-        declared = _declared_options(entry)
-        if known is not None:
-            _check_redeclaration_matches(entry, declared, known)
+            existing_entry = None
+        declared_options = _declared_options(entry)
+        if existing_entry is not None:
+            _check_redeclaration_matches(entry, declared_options, existing_entry)
             if isinstance(entry, CatalogQueue) and not entry.ends_when_empty:
-                self._make_list_permanent(known)
+                self._make_list_permanent(existing_entry)
             return False
-        added = [entry]
+        new_entries = [entry]
         if isinstance(entry, CatalogExchange) and entry.type == DELAYED_EXCHANGE_TYPE:
             name = forwarding_queue_name(entry.name)
-            added.append(
+            new_entries.append(
                 CatalogQueue(
                     entry.vhost, name, self.version, forward_to=entry.name, owner=entry.owner
                 )
             )
-        for each in added:
-            self._check_dependencies(each)
-            self._check_limits(each)
-        for each in added:
-            self._put_entry(each)
+        for new_entry in new_entries:
+            self._check_dependencies(new_entry)
+            self._check_limits(new_entry)
+        for new_entry in new_entries:
+            self._put_entry(new_entry)
         if isinstance(entry, CatalogBinding) and entry.kind == QUEUE:
             self._make_list_permanent(self.topology.queues[entry.vhost, entry.destination])
         return True
@@ -185,8 +199,8 @@ class CatalogDraft:
             and entry.member
             and entry_key(CatalogMember(entry.member)) not in topology.entries
         ):
-            why = f"node {entry.node} has lost contact with the messaging catalog"
-            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+            error_message = f"node {entry.node} has lost contact with the messaging catalog"
+            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, error_message)
         if isinstance(entry, CatalogBinding):
             source = topology.require_exchange(entry.vhost, entry.source)
             if entry.kind == EXCHANGE:
@@ -203,18 +217,19 @@ class CatalogDraft:
                 not entry.member
                 and entry_key(DeletedQueueStorage(entry.stored_name)) in topology.entries
             ):
-                why = f"an earlier queue {entry.name!r} is still being deleted"
-                raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+                error_message = f"an earlier queue {entry.name!r} is still being deleted"
+                raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, error_message)
 
     def _check_limits(self, entry: CatalogEntry) -> None:
-        for shares, amount, what in (
+        for shared_limit, amount, limit_description in (
             (self._entry_limit, entry_weight(entry), "exchanges, queues and bindings"),
             (self._stored_queue_limit, 1 if _is_stored_queue(entry) else 0, "stored queues"),
         ):
-            if not (isinstance(entry, CatalogMember) or shares.may_take(entry.owner, amount)):
-                why = f"the cluster has reached its limit of {shares.limit:,} {what}"
+            if not (isinstance(entry, CatalogMember) or shared_limit.may_take(entry.owner, amount)):
+                error_message = f"the cluster has reached its limit of {shared_limit.limit:,} {limit_description}"
                 raise StreamlogError(
-                    Reason.CATALOG_FULL, why + shares.describe_user_share(entry.owner)
+                    Reason.CATALOG_FULL,
+                    error_message + shared_limit.describe_user_share(entry.owner),
                 )
 
     def _add_to_owner_usage(self, entry: CatalogEntry) -> None:
@@ -228,15 +243,15 @@ class CatalogDraft:
             self._stored_queue_limit.release(entry.owner)
 
     def _put_entry(self, entry: CatalogEntry) -> None:
-        if replaced := self.topology.put(entry):
-            self._remove_from_owner_usage(replaced)
+        if replaced_entry := self.topology.put(entry):
+            self._remove_from_owner_usage(replaced_entry)
         self._add_to_owner_usage(entry)
         self._changed_entries[entry_key(entry)] = entry
 
-    def _remove_with_dependents(self, first: bytes) -> None:
+    def _remove_with_dependents(self, root_key: bytes) -> None:
         """Remove an entry, all that depends on it, and the auto-delete exchanges that it leaves unused."""
         topology = self.topology
-        keys = [first]
+        keys = [root_key]
         for key in keys:
             if (entry := topology.remove(key)) is None:
                 continue
@@ -284,27 +299,27 @@ def _declared_options(entry: CatalogEntry) -> dict[str, object]:
     flags = {"durable": entry.durable, "auto_delete": entry.auto_delete}
     if isinstance(entry, CatalogQueue):
         return {**flags, **queue_options(entry.arguments).by_argument_name()}
-    matching, alternate = exchange_options(entry.type, entry.arguments)
-    arguments = {"alternate-exchange": alternate, "x-delayed-type": matching}
+    matching_type, alternate_exchange = exchange_options(entry.type, entry.arguments)
+    arguments = {"alternate-exchange": alternate_exchange, "x-delayed-type": matching_type}
     return {"type": entry.type, **flags, "internal": entry.internal, **arguments}
 
 
 def _check_redeclaration_matches(
-    entry: CatalogEntry, declared: dict[str, object], known: CatalogEntry
+    entry: CatalogEntry, declared_options: dict[str, object], existing_entry: CatalogEntry
 ) -> None:
     if not isinstance(entry, CatalogExchange | CatalogQueue):
         return
     if (
         isinstance(entry, CatalogQueue)
-        and isinstance(known, CatalogQueue)
-        and entry.session != known.session
+        and isinstance(existing_entry, CatalogQueue)
+        and entry.session != existing_entry.session
     ):
-        raise queue_locked_error(known)
-    for name, current in _declared_options(known).items():
-        if declared[name] != current:
+        raise queue_locked_error(existing_entry)
+    for name, current_value in _declared_options(existing_entry).items():
+        if declared_options[name] != current_value:
             raise StreamlogError(
                 Reason.DECLARATION_CONFLICT,
                 f"inequivalent arg '{name}' for {ENTRY_KINDS[type(entry)].name} {entry.name!r} in vhost"
-                f" {entry.vhost!r}: received {json.dumps(declared[name])} but current is"
-                f" {json.dumps(current)}",
+                f" {entry.vhost!r}: received {json.dumps(declared_options[name])} but current is"
+                f" {json.dumps(current_value)}",
             )

@@ -110,10 +110,10 @@ class CatalogLeader:
         self._has_ended = False
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
-        others = [each(self._replica) for each in self._replica.leader_tasks]
+        extra_tasks = [leader_task(self._replica) for leader_task in self._replica.leader_tasks]
         if self._replica.hub:  # A partition of __sessions has no catalog.
-            return others
-        return [self._commit_commands_loop(), self._remove_unresponsive_nodes(), *others]
+            return extra_tasks
+        return [self._commit_commands_loop(), self._remove_unresponsive_nodes(), *extra_tasks]
 
     def end(self, reason: Exception) -> None:
         self._has_ended = True
@@ -170,11 +170,18 @@ class CatalogLeader:
 
     def _response_with_disk_status(self) -> pb.FollowResponse:
         """Return a response that lists the nodes with full disks and with free space, if any is full."""
-        if not (full := self._full_disk_nodes):
+        if not (full_disk_nodes := self._full_disk_nodes):
             return pb.FollowResponse()
-        since_s = self._monotonic_s() - LEASE_LAPSED_S
-        heard = {each.node for each in self._followers.values() if each.last_contact_s > since_s}
-        return pb.FollowResponse(full_nodes=sorted(full), nodes_with_room=sorted(heard - full))
+        contact_cutoff_s = self._monotonic_s() - LEASE_LAPSED_S
+        responsive_nodes = {
+            follower.node
+            for follower in self._followers.values()
+            if follower.last_contact_s > contact_cutoff_s
+        }
+        return pb.FollowResponse(
+            full_nodes=sorted(full_disk_nodes),
+            nodes_with_room=sorted(responsive_nodes - full_disk_nodes),
+        )
 
     async def execute(self, command: pb.Command) -> pb.Outcome:
         """Commit a command, and wait until every node that routes messages has applied it."""
@@ -203,12 +210,12 @@ class CatalogLeader:
 
     async def _wait_until_applied(self, version: int) -> None:
         """Wait until each node has applied this catalog version, or has lost its lease to route."""
-        for member, heard_s in [
-            (id_, each.last_contact_s) for id_, each in self._followers.items()
+        for member, last_contact_s in [
+            (member_id, follower.last_contact_s) for member_id, follower in self._followers.items()
         ]:
             has_applied = partial(self._has_applied, member, version)
             await self._wait_while_leading(
-                has_applied, heard_s + LEASE_LAPSED_S - self._monotonic_s()
+                has_applied, last_contact_s + LEASE_LAPSED_S - self._monotonic_s()
             )
 
     def _has_applied(self, member: int, version: int) -> bool:
@@ -238,17 +245,17 @@ class CatalogLeader:
     ) -> list[_Result]:
         if len(self._commands) >= COMMANDS_MAX:
             raise StreamlogError(Reason.OVERLOADED, f"{COMMANDS_MAX:,} declarations are waiting")
-        self._commands += (submitted := [_PendingCommand(*each) for each in commands])
+        self._commands += (pending_commands := [_PendingCommand(*command) for command in commands])
         self._change_signal.notify()
-        await self._wait_while_leading(lambda: submitted[-1].outcome is not None)
-        return [each.outcome for each in submitted if each.outcome is not None]
+        await self._wait_while_leading(lambda: pending_commands[-1].outcome is not None)
+        return [command.outcome for command in pending_commands if command.outcome is not None]
 
     async def _commit_commands_loop(self) -> None:
         while True:
             draft = await self._worker.run(partial(CatalogDraft, self._replica.state))
-            for each in draft.topology.entries.values():
-                if isinstance(each, CatalogMember):  # The former leader may have given it a lease.
-                    self._followers.setdefault(each.member, _Follower(self._term_started_s))
+            for entry in draft.topology.entries.values():
+                if isinstance(entry, CatalogMember):  # The former leader may have given it a lease.
+                    self._followers.setdefault(entry.member, _Follower(self._term_started_s))
             while await self._commit_next_batch(draft):
                 pass
             await asyncio.sleep(LEADERSHIP_CONFIRMED_S)
@@ -263,10 +270,10 @@ class CatalogLeader:
             self._commands.popleft() for _ in range(min(len(self._commands), COMMANDS_PER_BATCH))
         ]
         results: list[bool | StreamlogError] = []
-        for each in batch:
+        for command in batch:
             try:
                 results.append(
-                    each.entry is not None and draft.apply_command(each.action, each.entry)
+                    command.entry is not None and draft.apply_command(command.action, command.entry)
                 )
             except StreamlogError as refusal:
                 results.append(refusal)
@@ -280,9 +287,11 @@ class CatalogLeader:
             )
         except (StreamlogError, ReplicationError) as error:
             failure = to_streamlog_error(error)
-        for each, result in zip(batch, results, strict=True):
-            done = pb.Outcome(version=change.version, changed=result is True)
-            each.outcome = failure or (result if isinstance(result, StreamlogError) else done)
+        for command, result in zip(batch, results, strict=True):
+            success_outcome = pb.Outcome(version=change.version, changed=result is True)
+            command.outcome = failure or (
+                result if isinstance(result, StreamlogError) else success_outcome
+            )
         self._change_signal.notify()
         return failure is None
 
@@ -332,11 +341,11 @@ class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, Ca
         return CatalogLeader(self, self._worker)
 
     def update_leader_state(
-        self, leading: CatalogLeader, records: Sequence[pb.Change], state: CatalogState
+        self, leader_state: CatalogLeader, records: Sequence[pb.Change], state: CatalogState
     ) -> None:
-        for each in records:
-            if each.version:
-                leading.on_committed(each)
+        for change in records:
+            if change.version:
+                leader_state.on_committed(change)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)
@@ -363,15 +372,21 @@ class CatalogReplicas(CoordinatorSet[CatalogReplica]):
         self.leader_tasks: list[LeaderTask] = []
         """Additional background tasks that run for as long as this node leads a partition."""
         self._replica_arguments = (codec, clock, settings, worker, self.leader_tasks)
-        on = self.coordinator_on
+        coordinator_on = self.coordinator_on
         if topic.name == MESSAGING_TOPIC:
             calls.register(
                 "FollowCatalog",
                 pb.FollowRequest,
-                lambda at, r: on(at).leader_state().serve_poll(r),
+                lambda partition, request: (
+                    coordinator_on(partition).leader_state().serve_poll(request)
+                ),
             )
             calls.register(
-                "ChangeCatalog", pb.Command, lambda at, r: on(at).leader_state().execute(r)
+                "ChangeCatalog",
+                pb.Command,
+                lambda partition, command: (
+                    coordinator_on(partition).leader_state().execute(command)
+                ),
             )
 
     async def start(self) -> None:

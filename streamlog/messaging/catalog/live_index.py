@@ -32,11 +32,11 @@ class LiveRouteIndex:
             self._glob_matchers[route.key] = compile_glob(route.key)
 
     def remove(self, route: LiveRoute) -> None:
-        del self.routes[place := (route.kind, route.key)][route]
+        del self.routes[kind_and_key := (route.kind, route.key)][route]
         self._last_match = None, []
-        if self.routes[place]:
+        if self.routes[kind_and_key]:
             return
-        del self.routes[place]
+        del self.routes[kind_and_key]
         if route.kind == WORDS:
             self._wildcard_trie.remove(_as_binding(route))
         elif route.kind == GLOB:
@@ -48,13 +48,15 @@ class LiveRouteIndex:
         The list is cached, so the caller must not change it.
         """
         if key != self._last_match[0]:
-            found = list(self.routes.get((EXACT, key), ()))
-            for each in self._wildcard_trie.match(key, {}) if self._wildcard_trie.children else ():
-                found += self.routes[WORDS, each.key]
+            matching_routes = list(self.routes.get((EXACT, key), ()))
+            for binding in (
+                self._wildcard_trie.match(key, {}) if self._wildcard_trie.children else ()
+            ):
+                matching_routes += self.routes[WORDS, binding.key]
             for glob, matches in self._glob_matchers.items():
                 if matches(key):
-                    found += self.routes[GLOB, glob]
-            self._last_match = key, found
+                    matching_routes += self.routes[GLOB, glob]
+            self._last_match = key, matching_routes
         return self._last_match[1]
 
 

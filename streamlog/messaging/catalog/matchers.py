@@ -35,7 +35,7 @@ class FanoutMatcher(DirectMatcher):
     """Matches all bindings."""
 
     def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
-        return [binding for each in self._by_key.values() for binding in each]
+        return [binding for key_bindings in self._by_key.values() for binding in key_bindings]
 
 
 class HeadersMatcher:
@@ -54,14 +54,15 @@ class HeadersMatcher:
         del self._conditions[binding]
 
     def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
-        def has(name: str, wanted: object) -> bool:
+        def has(name: str, expected_value: object) -> bool:
             value = to_json_value(headers.get(name))
             return name in headers and (
-                wanted is None or (type(value) is type(wanted) and value == wanted)
+                expected_value is None
+                or (type(value) is type(expected_value) and value == expected_value)
             )
 
-        for binding, (needs_all, wanted) in self._conditions.items():
-            if (all if needs_all else any)(map(has, wanted, wanted.values())):
+        for binding, (needs_all, expected_headers) in self._conditions.items():
+            if (all if needs_all else any)(map(has, expected_headers, expected_headers.values())):
                 yield binding
 
 
@@ -95,22 +96,22 @@ class TopicMatcher:
             del path[-1].children[words.pop()]
 
     def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
-        reached: dict[TopicMatcher, None] = {}
-        _add_reached_node(self, reached)
+        reached_nodes: dict[TopicMatcher, None] = {}
+        _add_reached_node(self, reached_nodes)
         for word in _split_key(key):
-            before = reached
-            reached = {}
-            for node in before:
-                _add_reached_node(node if node.repeats else None, reached)
-                _add_reached_node(node.children.get(word), reached)
-                _add_reached_node(node.children.get("*"), reached)
-        return [binding for node in reached for binding in node.bindings]
+            previous_nodes = reached_nodes
+            reached_nodes = {}
+            for node in previous_nodes:
+                _add_reached_node(node if node.repeats else None, reached_nodes)
+                _add_reached_node(node.children.get(word), reached_nodes)
+                _add_reached_node(node.children.get("*"), reached_nodes)
+        return [binding for node in reached_nodes for binding in node.bindings]
 
 
-def _add_reached_node(node: TopicMatcher | None, reached: dict[TopicMatcher, None]) -> None:
-    """Add a trie node to the set `reached`, together with the `#` nodes that directly follow it."""
-    while node is not None and node not in reached:
-        reached[node] = None
+def _add_reached_node(node: TopicMatcher | None, reached_nodes: dict[TopicMatcher, None]) -> None:
+    """Add a trie node to the set `reached_nodes`, together with the `#` nodes that directly follow it."""
+    while node is not None and node not in reached_nodes:
+        reached_nodes[node] = None
         node = node.children.get("#")  # A # also matches zero words.
 
 

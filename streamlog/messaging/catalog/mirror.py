@@ -104,10 +104,10 @@ class CatalogMirror:
         await self.changes.wait_until(lambda: self.version >= version)
 
     async def _send_command(self, action: pb.Action, entry: bytes) -> pb.Outcome:
-        to = (await self._topic.get_or_create()).topic_id, 0
+        catalog_partition = (await self._topic.get_or_create()).topic_id, 0
         command = pb.Command(caller=self.caller, action=action, entry=entry)
         try:
-            return await self._calls.call(to, "ChangeCatalog", command, pb.Outcome)
+            return await self._calls.call(catalog_partition, "ChangeCatalog", command, pb.Outcome)
         except BaseException as error:
             if not isinstance(error, StreamlogError) or error.reason.info.indefinite:
                 self.caller.epoch += 1
@@ -157,23 +157,24 @@ class CatalogMirror:
 
     def _apply_change(self, change: pb.Change) -> None:
         topology = self.topology
-        changed: list[tuple[CatalogEntry | None, CatalogEntry | None]]
-        changed = [(topology.remove(key), None) for key in change.removed]
-        changed += [(topology.put(each), each) for each in map(decode_entry, change.put)]
-        self._notify_watchers(change.version, changed)
+        entry_changes: list[tuple[CatalogEntry | None, CatalogEntry | None]]
+        entry_changes = [(topology.remove(key), None) for key in change.removed]
+        entry_changes += [(topology.put(entry), entry) for entry in map(decode_entry, change.put)]
+        self._notify_watchers(change.version, entry_changes)
 
     async def _install_snapshot(self, snapshot: pb.Change) -> None:
-        before = self.topology.entries
+        old_entries = self.topology.entries
         self.topology = await self._worker.run(partial(Topology, map(decode_entry, snapshot.put)))
-        after = self.topology.entries
+        new_entries = self.topology.entries
         self._notify_watchers(
-            snapshot.version, [(before.get(k), after.get(k)) for k in before | after]
+            snapshot.version,
+            [(old_entries.get(key), new_entries.get(key)) for key in old_entries | new_entries],
         )
 
     def _notify_watchers(
-        self, version: int, changed: list[tuple[CatalogEntry | None, CatalogEntry | None]]
+        self, version: int, entry_changes: list[tuple[CatalogEntry | None, CatalogEntry | None]]
     ) -> None:
         self.version = version
-        for old, new in changed:
-            for watcher in self.watchers if old != new else ():
-                watcher(old, new)
+        for old_entry, new_entry in entry_changes:
+            for watcher in self.watchers if old_entry != new_entry else ():
+                watcher(old_entry, new_entry)

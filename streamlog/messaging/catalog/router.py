@@ -32,52 +32,74 @@ CC_KEYS_MAX: Final = 100
 
 
 def route_message(
-    topology: Topology, vhost: str, message: Envelope, start: str, passed: list[str] | None = None
+    topology: Topology,
+    vhost: str,
+    message: Envelope,
+    start: str,
+    passed_exchanges: list[str] | None = None,
 ) -> list[CatalogBinding]:
     """Return one binding for each distinct destination that is reached from the exchange `start`.
 
     The default exchange has an implied binding for each queue and each topic. The exchanges that the
-    message passes are appended to `passed`.
+    message passes are appended to `passed_exchanges`.
     """
     headers = message.headers or {}
     keys = routing_keys_of(message) if headers else [message.routing_key]
-    found: dict[tuple[str, str], CatalogBinding] = {}
-    waiting = [start]
-    visited = {start: None}
-    for name in waiting:
+    bindings_by_destination: dict[tuple[str, str], CatalogBinding] = {}
+    exchanges_to_visit = [start]
+    visited_exchanges = {start: None}
+    for name in exchanges_to_visit:
         if (exchange := topology.exchange(vhost, name)) is None:
             continue
         if exchange.type == DELAYED_EXCHANGE_TYPE and requested_delay_ms(headers) > 0:
-            matched = [CatalogBinding(vhost, name, DELAY, names.forwarding_queue_name(name))]
+            matched_bindings = [
+                CatalogBinding(vhost, name, DELAY, names.forwarding_queue_name(name))
+            ]
         elif not name:
-            matched = [
-                each for key in keys for each in _default_exchange_bindings(topology, vhost, key)
+            matched_bindings = [
+                binding
+                for key in keys
+                for binding in _default_exchange_bindings(topology, vhost, key)
             ]
         elif matcher := topology.matchers.get((vhost, name)):
-            matched = [each for key in keys for each in matcher.match(key, headers)]
-            if conditions := topology.binding_filters:
-                matched = [e for e in matched if e not in conditions or conditions[e](message)]
+            matched_bindings = [binding for key in keys for binding in matcher.match(key, headers)]
+            if binding_filters := topology.binding_filters:
+                matched_bindings = [
+                    binding
+                    for binding in matched_bindings
+                    if binding not in binding_filters or binding_filters[binding](message)
+                ]
         else:
-            matched = []
-        if not matched:
-            alternate = exchange_options(exchange.type, exchange.arguments).alternate_exchange
-            matched = (
-                [] if alternate is None else [CatalogBinding(vhost, name, EXCHANGE, alternate)]
+            matched_bindings = []
+        if not matched_bindings:
+            alternate_exchange = exchange_options(
+                exchange.type, exchange.arguments
+            ).alternate_exchange
+            matched_bindings = (
+                []
+                if alternate_exchange is None
+                else [CatalogBinding(vhost, name, EXCHANGE, alternate_exchange)]
             )
-        for each in matched:
-            if each.kind != EXCHANGE:
-                found.setdefault((each.kind, each.destination), each)
-            elif each.destination not in visited:
-                visited[each.destination] = None
-                waiting.append(each.destination)
+        for binding in matched_bindings:
+            if binding.kind != EXCHANGE:
+                bindings_by_destination.setdefault((binding.kind, binding.destination), binding)
+            elif binding.destination not in visited_exchanges:
+                visited_exchanges[binding.destination] = None
+                exchanges_to_visit.append(binding.destination)
     if start == names.TOPIC_EXCHANGE and message.properties.get("retain"):
-        found = {key: each for key, each in found.items() if each.kind != SUBSCRIBERS}
-        found[RETAINED, ""] = CatalogBinding(vhost, start, RETAINED, "")
-    if names.TOPIC_EXCHANGE in visited and topology.live_routes(vhost, message.routing_key):
-        found[LIVE, ""] = CatalogBinding(vhost, names.TOPIC_EXCHANGE, LIVE, "")
-    if passed is not None:
-        passed += waiting
-    return list(found.values())
+        bindings_by_destination = {
+            key: binding
+            for key, binding in bindings_by_destination.items()
+            if binding.kind != SUBSCRIBERS
+        }
+        bindings_by_destination[RETAINED, ""] = CatalogBinding(vhost, start, RETAINED, "")
+    if names.TOPIC_EXCHANGE in visited_exchanges and topology.live_routes(
+        vhost, message.routing_key
+    ):
+        bindings_by_destination[LIVE, ""] = CatalogBinding(vhost, names.TOPIC_EXCHANGE, LIVE, "")
+    if passed_exchanges is not None:
+        passed_exchanges += exchanges_to_visit
+    return list(bindings_by_destination.values())
 
 
 def routing_keys_of(message: Envelope) -> list[str]:
@@ -90,12 +112,12 @@ def passes_through_exchange(
 ) -> bool:
     """Return whether a message passes through an exchange, now or after its delay."""
     headers = message.headers or {}
-    passed = list[str]()
-    route_message(topology, vhost, message, start, passed)
-    if (delay := requested_delay_ms(headers)) > 0:
-        served = replace(message, headers={**headers, DELAY_HEADER: -delay})
-        route_message(topology, vhost, served, start, passed)
-    return exchange in passed
+    passed_exchanges = list[str]()
+    route_message(topology, vhost, message, start, passed_exchanges)
+    if (delay_ms := requested_delay_ms(headers)) > 0:
+        message_after_delay = replace(message, headers={**headers, DELAY_HEADER: -delay_ms})
+        route_message(topology, vhost, message_after_delay, start, passed_exchanges)
+    return exchange in passed_exchanges
 
 
 def requested_delay_ms(headers: Table) -> int:
@@ -112,7 +134,7 @@ def requested_delay_ms(headers: Table) -> int:
 def _cc_keys(headers: Table) -> Iterable[str]:
     for name in ("CC", "BCC"):
         if isinstance(keys := headers.get(name), list):
-            yield from (each for each in keys[:CC_KEYS_MAX] if isinstance(each, str))
+            yield from (key for key in keys[:CC_KEYS_MAX] if isinstance(key, str))
 
 
 def _default_exchange_bindings(topology: Topology, vhost: str, key: str) -> list[CatalogBinding]:

@@ -28,10 +28,12 @@ def decode_entry(data: bytes) -> CatalogEntry:
     message = pb.Entry.FromString(data)
     if (name := message.WhichOneof("kind")) is None:
         raise ValueError("the messaging catalog has an entry that only a newer release knows")
-    kind = _CLASSES[name]
+    entry_class = _CLASSES[name]
     fields = getattr(message, name)
-    values = (getattr(fields, each) for each in kind._fields)
-    entry: CatalogEntry = kind._make(v if isinstance(v, str | int) else tuple(v) for v in values)
+    values = (getattr(fields, field_name) for field_name in entry_class._fields)
+    entry: CatalogEntry = entry_class._make(
+        value if isinstance(value, str | int) else tuple(value) for value in values
+    )
     return entry
 
 
@@ -53,11 +55,15 @@ class CatalogState(NamedTuple):
 
     def sorted_rows(self) -> list[tuple[int, bytes]]:
         """Return the MQTT hub's stored rows as (row number, serialized row), sorted by number."""
-        return sorted([each for bucket in self.rows for each in bucket.items()])
+        return sorted([row for bucket in self.rows for row in bucket.items()])
 
     def entries(self) -> list[CatalogEntry]:
         """Decode and return all catalog entries."""
-        return [decode_entry(each) for bucket in self.buckets for each in bucket.values()]
+        return [
+            decode_entry(encoded_entry)
+            for bucket in self.buckets
+            for encoded_entry in bucket.values()
+        ]
 
 
 class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
@@ -86,14 +92,18 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
             state = _apply_row_changes(state, record.rows)
         if not record.version:
             return state
-        put = {entry_key(decode_entry(each)): each for each in record.put}
+        encoded_entries_by_key = {
+            entry_key(decode_entry(encoded_entry)): encoded_entry for encoded_entry in record.put
+        }
         buckets = list(state.buckets)
-        for number in dict.fromkeys(key[0] for key in (*record.removed, *put)):
-            buckets[number] = dict(buckets[number])
+        for bucket_index in dict.fromkeys(
+            key[0] for key in (*record.removed, *encoded_entries_by_key)
+        ):
+            buckets[bucket_index] = dict(buckets[bucket_index])
         for key in record.removed:
             buckets[key[0]].pop(key, None)
-        for key, data in put.items():
-            buckets[key[0]][key] = data
+        for key, encoded_entry in encoded_entries_by_key.items():
+            buckets[key[0]][key] = encoded_entry
         return state._replace(version=record.version, buckets=tuple(buckets))
 
     def encode(self, record: pb.Change) -> bytes:
@@ -103,17 +113,19 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
         return pb.Change.FromString(data)
 
     def snapshot(self, state: CatalogState) -> bytes:
-        put = [each for bucket in state.buckets for each in bucket.values()]
+        encoded_entries = [
+            encoded_entry for bucket in state.buckets for encoded_entry in bucket.values()
+        ]
         # Serialized messages can be joined, and small steps let other threads run.
-        whole = BytesIO()
-        whole.write(pb.Change(version=state.version, put=put).SerializeToString())
+        buffer = BytesIO()
+        buffer.write(pb.Change(version=state.version, put=encoded_entries).SerializeToString())
         for index, bucket in enumerate(state.rows if state.rows_version else ()):
             if bucket or not index:
                 rows = pb.RowsChange(
                     version=state.rows_version, numbers=bucket, values=bucket.values()
                 )
-                whole.write(pb.Change(rows=rows).SerializeToString())
-        return whole.getvalue()  # This makes no second copy, as joining a list would.
+                buffer.write(pb.Change(rows=rows).SerializeToString())
+        return buffer.getvalue()  # This makes no second copy, as joining a list would.
 
     def restore(self, data: bytes) -> CatalogState:
         return self.replay(CatalogState(), self.decode(data), Position(0))

@@ -33,7 +33,7 @@ _Parent = tuple[str | int, ...]
 
 def in_dependency_order(entries: Iterable[CatalogEntry]) -> list[CatalogEntry]:
     """Sort entries so that each binding comes after its exchange and its queue."""
-    return sorted(entries, key=lambda each: _DEPENDENCY_ORDER.index(type(each)))
+    return sorted(entries, key=lambda entry: _DEPENDENCY_ORDER.index(type(entry)))
 
 
 def unknown_queue_error(vhost: str, name: str) -> StreamlogError:
@@ -59,8 +59,8 @@ class Topology:
         self.live_indexes: dict[str, LiveRouteIndex] = {}
         """The live routes of each virtual host that has any."""
         self._dependents_by_parent: dict[_Parent, dict[bytes, None]] = {}
-        for each in in_dependency_order(entries):
-            self.put(each)
+        for entry in in_dependency_order(entries):
+            self.put(entry)
 
     def exchange(self, vhost: str, name: str) -> CatalogExchange | None:
         """Return a declared or a built-in exchange."""
@@ -70,11 +70,11 @@ class Topology:
 
     def require_exchange(self, vhost: str, name: str) -> CatalogExchange:
         """Return an exchange. Raises UNKNOWN_EXCHANGE."""
-        if (found := self.exchange(vhost, name)) is None:
+        if (exchange := self.exchange(vhost, name)) is None:
             raise StreamlogError(
                 Reason.UNKNOWN_EXCHANGE, f"no exchange {name!r} in vhost {vhost!r}"
             )
-        return found
+        return exchange
 
     def require_queue(self, vhost: str, name: str) -> CatalogQueue:
         """Return a queue by its name. Raises UNKNOWN_QUEUE if it is missing or an internal queue."""
@@ -85,7 +85,7 @@ class Topology:
     def bindings_to(self, vhost: str, queue: str) -> list[CatalogBinding]:
         """Return the bindings whose destination is a queue."""
         entries = map(self.entries.get, self.dependent_keys(QUEUE, vhost, queue))
-        return [each for each in entries if isinstance(each, CatalogBinding)]
+        return [entry for entry in entries if isinstance(entry, CatalogBinding)]
 
     def live_routes(self, vhost: str, key: str) -> list[LiveRoute]:
         """Return the Redis and NATS subscription routes that match a routing key of `amq.topic`."""
@@ -94,8 +94,10 @@ class Topology:
     def require_vhost(self, vhost: str) -> None:
         """Raise UNKNOWN_VIRTUAL_HOST unless the virtual host exists."""
         if vhost not in self.vhosts:
-            why = f"vhost {vhost!r} not found; create it with `streamlog messaging vhost create`"
-            raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, why)
+            error_message = (
+                f"vhost {vhost!r} not found; create it with `streamlog messaging vhost create`"
+            )
+            raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, error_message)
 
     def dependent_keys(self, *parent: str | int) -> list[bytes]:
         """Return the keys of the catalog entries that must be deleted together with `parent`.
@@ -109,7 +111,7 @@ class Topology:
 
         A binding may be added only after its source exchange.
         """
-        replaced = self.remove(key := entry_key(entry))
+        replaced_entry = self.remove(key := entry_key(entry))
         self.entries[key] = entry
         for parent in _parents(entry):
             self._dependents_by_parent.setdefault(parent, {})[key] = None
@@ -123,15 +125,15 @@ class Topology:
             case CatalogBinding():
                 if entry.source_key not in self.matchers:
                     source = self.require_exchange(entry.vhost, entry.source)
-                    type_ = exchange_options(source.type, source.arguments).matching_type
-                    self.matchers[entry.source_key] = MATCHERS[type_]()
+                    matching_type = exchange_options(source.type, source.arguments).matching_type
+                    self.matchers[entry.source_key] = MATCHERS[matching_type]()
                 self.matchers[entry.source_key].add(entry)
                 with suppress(StreamlogError):  # Older releases took any arguments.
                     if condition := compile_binding_filter(entry.arguments):
                         self.binding_filters[entry] = condition
             case LiveRoute():
                 self.live_indexes.setdefault(entry.vhost, LiveRouteIndex()).add(entry)
-        return replaced
+        return replaced_entry
 
     def remove(self, key: bytes) -> CatalogEntry | None:
         """Remove one entry if it exists, and return it."""

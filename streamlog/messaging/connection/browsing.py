@@ -34,23 +34,26 @@ async def browse(
     """
     session.core.require_version("peeks by sequence number", VERSION_WITH_STREAMS)
     if count < 1:
-        why = f"the number of messages to peek at is {count}, but must be at least 1"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"the number of messages to peek at is {count}, but must be at least 1"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     queue = await session.find_queue(name, "take from")
     guard = session.guard
-    page = Browse(
+    page_request = Browse(
         first=min(max(1, from_number), 1 << 63),
         count=min(count, BROWSE_MESSAGES_MAX),
         group_id=None if group_id is None else to_bytes(group_id),
     )
-    found = list[Browsed]()
+    browsed_messages = list[Browsed]()
     size_bytes = 0
-    while page.first and page.count and size_bytes < BROWSE_BYTES:
+    while page_request.first and page_request.count and size_bytes < BROWSE_BYTES:
         await guard.wait_for_quota(QuotaKind.FETCH)
-        response = await session.core.destinations.link_to(queue).call(browse=page)
+        response = await session.core.destinations.link_to(queue).call(browse=page_request)
         guard.check("take from", QUEUE, name)
         guard.charge_quota(QuotaKind.FETCH, response.ByteSize())
-        found += response.browsed
-        size_bytes += sum([each.ByteSize() for each in response.browsed])
-        page.first, page.count = response.next_number, page.count - len(response.browsed)
-    return found
+        browsed_messages += response.browsed
+        size_bytes += sum([message.ByteSize() for message in response.browsed])
+        page_request.first, page_request.count = (
+            response.next_number,
+            page_request.count - len(response.browsed),
+        )
+    return browsed_messages

@@ -95,9 +95,9 @@ class MessagingChannel:
 
     def refresh_credit(self) -> None:
         """Pass waiting messages to the consumers, and recalculate each consumer's credit."""
-        for each in list(self.consumers):
-            self.deliver_waiting(each)
-            each.link.renew_credit(each)
+        for consumer in list(self.consumers):
+            self.deliver_waiting(consumer)
+            consumer.link.renew_credit(consumer)
 
     # Consumers.
 
@@ -149,8 +149,10 @@ class MessagingChannel:
     def _create_reply_queue(self, *, auto_ack: bool) -> CatalogQueue:
         """Create this channel's queue for direct replies (`amq.rabbitmq.reply-to`)."""
         if not auto_ack or self.publisher.reply_queue:
-            why = "reply consumer already set" if auto_ack else "reply consumer cannot acknowledge"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                "reply consumer already set" if auto_ack else "reply consumer cannot acknowledge"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         node_id = self._core.mirror.caller.node
         session = self.session
         name = names.reply_queue_name(node_id, self._core.random.getrandbits(128))
@@ -207,20 +209,22 @@ class MessagingChannel:
             )
             receipts = delivery.receipts[:count]
             records = delivery.records[:count]
-            if numbers := delivery.sequence_numbers:
+            if sequence_numbers := delivery.sequence_numbers:
                 consumer.positions = list(
-                    map(QueuePosition, numbers[:count], delivery.enqueued_at_ms)
+                    map(QueuePosition, sequence_numbers[:count], delivery.enqueued_at_ms)
                 )
-                del numbers[:count], delivery.enqueued_at_ms[:count]
+                del sequence_numbers[:count], delivery.enqueued_at_ms[:count]
             if len(receipts) == len(delivery.receipts):
                 consumer.waiting_deliveries.pop(0)
             else:
                 del delivery.receipts[:count], delivery.records[:count]
             consumer.remaining_credit -= len(receipts)
-            first = self._register_deliveries(link, consumer, receipts, auto_ack=consumer.auto_ack)
+            first_delivery_number = self._register_deliveries(
+                link, consumer, receipts, auto_ack=consumer.auto_ack
+            )
             self.listener.deliver(
                 consumer,
-                first,
+                first_delivery_number,
                 records,
                 redelivered=delivery.redelivered,
                 failures=delivery.failures,
@@ -238,26 +242,33 @@ class MessagingChannel:
         More than one needs cluster version 16.
         """
         if len(self.unsettled) >= UNSETTLED_MAX:
-            why = f"the channel has reached its limit of {UNSETTLED_MAX:,} unacknowledged messages"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                f"the channel has reached its limit of {UNSETTLED_MAX:,} unacknowledged messages"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         await self.session.guard.wait_for_quota(QuotaKind.FETCH)
         queue = await self.session.find_queue(name, "take from", may_be_native=True)
         link = self._core.destinations.link_to(queue)
-        got = list[FetchedMessage]()
+        fetched_messages = list[FetchedMessage]()
         response = await (link.call(take=count) if count > 1 else link.call(query=pb.QUERY_GET))
         for delivery in response.deliveries:
             try:
                 self._check_may_consume(link)
             except StreamlogError:
-                link.settle([r for each in response.deliveries for r in each.receipts], "unseen")
+                link.settle(
+                    [receipt for delivery in response.deliveries for receipt in delivery.receipts],
+                    "unseen",
+                )
                 raise
             self.session.guard.charge_quota(QuotaKind.FETCH, delivery.size_bytes)
-            first = self._register_deliveries(link, None, delivery.receipts[:], auto_ack=auto_ack)
-            got += [
-                FetchedMessage(number, record, delivery.redelivered, response.messages)
-                for number, record in enumerate(delivery.records, first)
+            first_delivery_number = self._register_deliveries(
+                link, None, delivery.receipts[:], auto_ack=auto_ack
+            )
+            fetched_messages += [
+                FetchedMessage(delivery_number, record, delivery.redelivered, response.messages)
+                for delivery_number, record in enumerate(delivery.records, first_delivery_number)
             ]
-        return got
+        return fetched_messages
 
     def _check_may_consume(self, link: QueueLink) -> None:
         """Raise StreamlogError if the channel or link has ended, or the user may not read the queue."""
@@ -269,12 +280,12 @@ class MessagingChannel:
             guard.check("take from", QUEUE, queue.name)
             if guard.user and queue.name.startswith(names.USER_QUEUE_PREFIX):
                 # Such a queue has no ACL of its own, so check the permission on what it is bound to.
-                for to in self._core.mirror.topology.bindings_to(queue.vhost, queue.name):
-                    guard.check("take from", *binding_source_resource(to.source, to.key))
+                for binding in self._core.mirror.topology.bindings_to(queue.vhost, queue.name):
+                    guard.check("take from", *binding_source_resource(binding.source, binding.key))
         elif not queue.node:
             guard.check("take from", NATIVE_QUEUE, queue.name.removeprefix(names.NATIVE_PREFIX))
-            for each in link.topics:
-                guard.check("take from", TOPIC, each)
+            for topic in link.topics:
+                guard.check("take from", TOPIC, topic)
 
     def _register_deliveries(
         self,
@@ -288,24 +299,26 @@ class MessagingChannel:
 
         The deliveries are acknowledged at once with `auto_ack`, and are otherwise tracked as unsettled.
         """
-        first = self._last_delivery_number + 1
+        first_delivery_number = self._last_delivery_number + 1
         self._last_delivery_number = self._last_delivery_number + len(receipts)
         self._core.destinations.counters["delivered"] += len(receipts)
         if auto_ack:
             self._settle_on_link(link, receipts, "acknowledged")
-            return first
+            return first_delivery_number
         timeout_ms = consumer.timeout_ms if consumer else link.options.consumer_timeout_ms
         origin = _DeliveryOrigin(link, consumer, self._core.clock.monotonic_ms() + timeout_ms)
-        self.unsettled.update(enumerate([(each, origin) for each in receipts], first))
+        self.unsettled.update(
+            enumerate([(receipt, origin) for receipt in receipts], first_delivery_number)
+        )
         if consumer:
             consumer.unsettled_count += len(receipts)
-        return first
+        return first_delivery_number
 
     # Settlements.
 
-    def unsettled_up_to(self, last: int) -> list[int]:
+    def unsettled_up_to(self, last_delivery_number: int) -> list[int]:
         """Return the numbers of the unsettled deliveries up to and including this one."""
-        return list(takewhile(last.__ge__, self.unsettled))
+        return list(takewhile(last_delivery_number.__ge__, self.unsettled))
 
     def receipts_of(self, numbers: Iterable[int]) -> dict[QueueLink, list[bytes]]:
         """Return the receipts of these delivery numbers, grouped by the link to their queue.
@@ -344,11 +357,11 @@ class MessagingChannel:
     def _settle_on_link(
         self, link: QueueLink, receipts: list[bytes], outcome: SettleOutcome
     ) -> None:
-        usual = "requeued" if outcome == "returned" else outcome
-        link.settle(receipts, outcome if self.supports_returned_outcome(link) else usual)
+        basic_outcome = "requeued" if outcome == "returned" else outcome
+        link.settle(receipts, outcome if self.supports_returned_outcome(link) else basic_outcome)
         self._unflushed_links[link] = None
         if outcome != "rejected":  # The host counts rejections with the other dead messages.
-            self._core.destinations.counters[usual] += len(receipts)
+            self._core.destinations.counters[basic_outcome] += len(receipts)
 
     def supports_returned_outcome(self, link: QueueLink) -> bool:
         """Return whether a queue supports the outcome "returned". If not, "requeued" is sent instead."""
@@ -383,8 +396,8 @@ class MessagingChannel:
         self.is_closed = True
         self.publisher.confirm = lambda *_: None
         self._session_channels.pop(self, None)
-        for each in list(self.consumers):
-            self.remove_consumer(each)
+        for consumer in list(self.consumers):
+            self.remove_consumer(consumer)
         self.settle(list(self.unsettled), "requeued")
 
     def fail(self, error: StreamlogError) -> None:
@@ -399,8 +412,8 @@ class MessagingChannel:
             link: None for link in self._unflushed_links if link.has_unconfirmed
         }
         with suppress(StopIteration):
-            _, oldest = next(iter(self.unsettled.values()))
-            if oldest.due_ms < now_ms:
-                why = f"delivery acknowledgement timed out for queue {oldest.link.queue.name!r}"
+            _, oldest_origin = next(iter(self.unsettled.values()))
+            if oldest_origin.due_ms < now_ms:
+                error_message = f"delivery acknowledgement timed out for queue {oldest_origin.link.queue.name!r}"
                 hint = "acknowledge sooner, or raise the argument x-consumer-timeout"
-                self.fail(StreamlogError(Reason.INVALID_REQUEST, f"{why}; {hint}"))
+                self.fail(StreamlogError(Reason.INVALID_REQUEST, f"{error_message}; {hint}"))

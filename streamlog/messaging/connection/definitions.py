@@ -164,28 +164,33 @@ class VirtualHostOperations:
         guard = self.guard
         requested_name = name
         name = name or f"{names.GENERATED_PREFIX}{random.getrandbits(96):024x}"
-        options, uses = queue_options(text := serialize_arguments(arguments)), list[_Access]()
+        options, required_permissions = (
+            queue_options(arguments_json := serialize_arguments(arguments)),
+            list[_Access](),
+        )
         if options.dead_letter_exchange is not None:
-            uses.append(("take from", QUEUE, name))
+            required_permissions.append(("take from", QUEUE, name))
         if options.dead_letter_exchange:
-            uses.append(("send to", EXCHANGE, options.dead_letter_exchange))
-        topology = await self._authorize(("declare", QUEUE, name), *uses)
+            required_permissions.append(("send to", EXCHANGE, options.dead_letter_exchange))
+        topology = await self._authorize(("declare", QUEUE, name), *required_permissions)
         if options.type == "quorum" and (
             exclusive or auto_delete or not (durable and requested_name)
         ):
-            why = "must be durable and have a name, and cannot be exclusive or auto-delete"
+            requirement = "must be durable and have a name, and cannot be exclusive or auto-delete"
             raise StreamlogError(
-                Reason.INVALID_REQUEST, f"the quorum queue {requested_name!r} {why}"
+                Reason.INVALID_REQUEST, f"the quorum queue {requested_name!r} {requirement}"
             )
-        queue = CatalogQueue(self.vhost, name, 0, durable and not exclusive, auto_delete, text)
+        queue = CatalogQueue(
+            self.vhost, name, 0, durable and not exclusive, auto_delete, arguments_json
+        )
         queue = queue._replace(session=self.id if exclusive else 0, owner=guard.user)
         if exclusive or (auto_delete and not durable):
             queue = queue._replace(node=mirror.caller.node, member=mirror.caller.member)
         if requested_name and queue.key not in topology.queues:
             _check_not_reserved(QUEUE, name)
-        if uses:
+        if required_permissions:
             queue = queue._replace(owner_roles=guard.roles)
-        return await self.create_queue(queue, uses)
+        return await self.create_queue(queue, required_permissions)
 
     async def create_queue(self, queue: CatalogQueue, uses: Sequence[_Access] = ()) -> QueueCounts:
         """Create a queue whose name and permissions the caller has already checked.
@@ -197,20 +202,22 @@ class VirtualHostOperations:
             check_new_queue(queue.arguments, is_transient=bool(queue.node))
 
         async def attempt() -> QueueCounts:
-            if (known := mirror.topology.queues.get(queue.key)) is None and not queue.node:
+            if (existing_queue := mirror.topology.queues.get(queue.key)) is None and not queue.node:
                 self.core.storage.check_topic_available(queue)
-            elif known and known.session not in (0, self.id):
-                await self._fetch_counts(known)  # If its node is dead, this waits for its removal.
-            new = queue._replace(queue_id=self.core.random.getrandbits(63) + 1)
-            is_new = await self._execute_and_audit(catalog.ACTION_DECLARE, new)
-            if (known := mirror.topology.queues.get(queue.key)) is None:
+            elif existing_queue and existing_queue.session not in (0, self.id):
+                await self._fetch_counts(
+                    existing_queue
+                )  # If its node is dead, this waits for its removal.
+            new_queue = queue._replace(queue_id=self.core.random.getrandbits(63) + 1)
+            is_new = await self._execute_and_audit(catalog.ACTION_DECLARE, new_queue)
+            if (existing_queue := mirror.topology.queues.get(queue.key)) is None:
                 raise unknown_queue_error(queue.vhost, queue.name)
-            await self._adopt_if_owner_denied(known, uses)
+            await self._adopt_if_owner_denied(existing_queue, uses)
             try:
-                return await self._fetch_counts(known)
+                return await self._fetch_counts(existing_queue)
             except StreamlogError as error:
                 if is_new and not is_temporary_error(error):  # The queue's topic cannot be created.
-                    await mirror.execute(catalog.ACTION_DELETE, new)
+                    await mirror.execute(catalog.ACTION_DELETE, new_queue)
                 raise
 
         return await retrying(lambda: _make_deletion_retriable(attempt))
@@ -235,9 +242,9 @@ class VirtualHostOperations:
     async def purge_queue(self, name: str) -> int:
         """Drop a queue's ready messages, and return their number."""
         queue = await self.find_queue(name, "take from")
-        purged = await self.core.destinations.link_to(queue).call(query=pb.QUERY_PURGE)
+        purge_response = await self.core.destinations.link_to(queue).call(query=pb.QUERY_PURGE)
         self.guard.record_change("Purge", queue)
-        return purged.messages
+        return purge_response.messages
 
     async def delete_queue(
         self, name: str, *, if_unused: bool = False, if_empty: bool = False
@@ -264,19 +271,21 @@ class VirtualHostOperations:
 
     async def _delete_conditionally(self, queue: CatalogQueue, seal: pb.Seal) -> int:
         mirror = self.core.mirror
-        sealed = pb.CarryResponse()
+        seal_response = pb.CarryResponse()
         try:
-            sealed = await self.core.destinations.link_to(queue).call(seal=seal)
-            await delete_sealed_queue(mirror, queue, sealed.fence)
+            seal_response = await self.core.destinations.link_to(queue).call(seal=seal)
+            await delete_sealed_queue(mirror, queue, seal_response.fence)
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
             await mirror.execute(catalog.ACTION_UNSPECIFIED)  # This node's copy may be behind.
-        if (known := mirror.topology.queues.get(queue.key)) and known.queue_id == queue.queue_id:
+        if (
+            existing_queue := mirror.topology.queues.get(queue.key)
+        ) and existing_queue.queue_id == queue.queue_id:
             raise leader_unavailable_error(
                 f"queue {queue.name!r} moved to another node during its deletion"
             )
-        return sealed.messages
+        return seal_response.messages
 
     async def find_queue(
         self, name: str, verb: str, *, may_be_native: bool = False
@@ -284,11 +293,11 @@ class VirtualHostOperations:
         """Return a queue, after checking the caller's permission for a verb such as "take from"."""
         if not (may_be_native and name.startswith(names.NATIVE_PREFIX)):
             return self._require_accessible_queue(await self._authorize((verb, QUEUE, name)), name)
-        native = name.removeprefix(names.NATIVE_PREFIX)
-        await self._authorize(("take from", NATIVE_QUEUE, native))
-        if native.startswith((names.STORED_PREFIX, names.DIRECT_REPLY_TO)):
-            why = f"the native queue {native!r} may belong to another queue; use that queue's name"
-            raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        native_name = name.removeprefix(names.NATIVE_PREFIX)
+        await self._authorize(("take from", NATIVE_QUEUE, native_name))
+        if native_name.startswith((names.STORED_PREFIX, names.DIRECT_REPLY_TO)):
+            error_message = f"the native queue {native_name!r} may belong to another queue; use that queue's name"
+            raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
         return CatalogQueue(names.DEFAULT_VHOST, name)
 
     def _require_accessible_queue(self, topology: Topology, name: str) -> CatalogQueue:
@@ -299,8 +308,8 @@ class VirtualHostOperations:
         return queue
 
     async def _fetch_counts(self, queue: CatalogQueue) -> QueueCounts:
-        counted = await self.core.destinations.link_to(queue).call(query=pb.QUERY_COUNT)
-        return QueueCounts(queue.name, counted.messages, counted.consumers)
+        count_response = await self.core.destinations.link_to(queue).call(query=pb.QUERY_COUNT)
+        return QueueCounts(queue.name, count_response.messages, count_response.consumers)
 
     # Bindings.
 
@@ -311,16 +320,21 @@ class VirtualHostOperations:
 
         A source or a destination with TOPIC_PREFIX names a topic.
         """
-        entry, uses = await self._prepare_binding(source, kind, destination, key, arguments)
-        await require_topics(self.core.view, [name for _, of, name in uses if of == TOPIC])
+        entry, required_permissions = await self._prepare_binding(
+            source, kind, destination, key, arguments
+        )
+        await require_topics(
+            self.core.view,
+            [name for _, resource_kind, name in required_permissions if resource_kind == TOPIC],
+        )
         is_new = entry_key(entry) not in self.core.mirror.topology.entries
         if isinstance(entry, CatalogQueue):
-            await self.create_queue(entry, uses)
+            await self.create_queue(entry, required_permissions)
             return is_new
         await self._execute_and_audit(catalog.ACTION_DECLARE, entry)
-        known = self.core.mirror.topology.entries.get(entry_key(entry))
-        if isinstance(known, CatalogBinding) and known.kind == TOPIC:
-            await self._adopt_if_owner_denied(known, uses)
+        existing_entry = self.core.mirror.topology.entries.get(entry_key(entry))
+        if isinstance(existing_entry, CatalogBinding) and existing_entry.kind == TOPIC:
+            await self._adopt_if_owner_denied(existing_entry, required_permissions)
         return is_new
 
     async def unbind(
@@ -328,8 +342,8 @@ class VirtualHostOperations:
     ) -> bool:
         """Delete a binding, and return whether it existed."""
         entry, _ = await self._prepare_binding(source, kind, destination, key, arguments)
-        known = self.core.mirror.topology.entries.get(entry_key(entry), entry)
-        return await self._execute_and_audit(catalog.ACTION_DELETE, known)
+        existing_entry = self.core.mirror.topology.entries.get(entry_key(entry), entry)
+        return await self._execute_and_audit(catalog.ACTION_DELETE, existing_entry)
 
     async def list_bindings(self, exchange: str, queue: str) -> list[CatalogBinding]:
         """Return the bindings from an exchange to a queue.
@@ -337,8 +351,8 @@ class VirtualHostOperations:
         The caller must be allowed to see the queue.
         """
         await self.find_queue(queue, "look at")
-        found = self.core.mirror.topology.bindings_to(self.vhost, queue)
-        return sorted(each for each in found if each.source == exchange)
+        bindings = self.core.mirror.topology.bindings_to(self.vhost, queue)
+        return sorted(binding for binding in bindings if binding.source == exchange)
 
     async def _prepare_binding(
         self, source: str, kind: str, destination: str, key: str, arguments: Table | None
@@ -352,49 +366,53 @@ class VirtualHostOperations:
         if destination.startswith(names.TOPIC_PREFIX):
             kind = TOPIC
             destination = destination.removeprefix(names.TOPIC_PREFIX)
-        origin = TOPIC if source.startswith(names.TOPIC_PREFIX) else EXCHANGE
+        source_kind = TOPIC if source.startswith(names.TOPIC_PREFIX) else EXCHANGE
         source = source.removeprefix(names.TOPIC_PREFIX)
         guard = self.guard
-        uses = [("take from", origin, source), ("send to", kind, destination)]
-        if origin == EXCHANGE:
-            uses = [
+        required_permissions = [("take from", source_kind, source), ("send to", kind, destination)]
+        if source_kind == EXCHANGE:
+            required_permissions = [
                 ("take from", *binding_source_resource(source, key)),
                 _permission_to_forward(kind, destination),
             ]
-        topology = await self._authorize(*uses)
-        for _, of, name in uses:
-            if of == TOPIC:
+        topology = await self._authorize(*required_permissions)
+        for _, resource_kind, name in required_permissions:
+            if resource_kind == TOPIC:
                 check_bindable_topic(name)
-            elif of == EXCHANGE and not name:
-                _check_not_reserved(of, name)
-            elif of == QUEUE and (self.vhost, name) in topology.queues:
+            elif resource_kind == EXCHANGE and not name:
+                _check_not_reserved(resource_kind, name)
+            elif resource_kind == QUEUE and (self.vhost, name) in topology.queues:
                 self._require_accessible_queue(topology, name)
-        if origin == EXCHANGE:
-            text = serialize_arguments(arguments)
+        if source_kind == EXCHANGE:
+            arguments_json = serialize_arguments(arguments)
             roles = guard.roles if kind == TOPIC else ()
             return CatalogBinding(
-                self.vhost, source, kind, destination, key, text, guard.user, roles
-            ), uses
+                self.vhost, source, kind, destination, key, arguments_json, guard.user, roles
+            ), required_permissions
         if kind != EXCHANGE or key not in ("", "#") or arguments:
-            why = "can be bound only to an exchange, with the key '' or '#' and without arguments"
-            raise StreamlogError(Reason.INVALID_REQUEST, f"the topic {source} {why}")
+            restriction = (
+                "can be bound only to an exchange, with the key '' or '#' and without arguments"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, f"the topic {source} {restriction}")
         queue = CatalogQueue(
             self.vhost, names.forwarding_queue_name(destination, source), owner=guard.user
         )
-        feeds = queue._replace(forward_to=destination, source_topic=source, owner_roles=guard.roles)
-        return feeds, uses
+        forwarding_queue = queue._replace(
+            forward_to=destination, source_topic=source, owner_roles=guard.roles
+        )
+        return forwarding_queue, required_permissions
 
     # The steps that all operations share.
 
-    async def _authorize(self, *uses: _Access) -> Topology:
+    async def _authorize(self, *required_permissions: _Access) -> Topology:
         """Check the names, the call quota and the permissions, and return an up-to-date catalog."""
-        for _, kind, name in uses:
+        for _, kind, name in required_permissions:
             names.check_name(kind, name)
             if kind == QUEUE:
                 names.check_not_native(name)
         await self.guard.wait_for_quota(QuotaKind.CALL, 1)
-        for each in uses:
-            self.guard.check(*each)
+        for permission in required_permissions:
+            self.guard.check(*permission)
         return await self.core.current_topology()
 
     async def _execute_and_audit(self, action: catalog.Action, entry: CatalogEntry) -> bool:
@@ -420,16 +438,16 @@ class VirtualHostOperations:
         return has_changed
 
     async def _adopt_if_owner_denied(
-        self, known: CatalogQueue | CatalogBinding, uses: Sequence[_Access]
+        self, existing_entry: CatalogQueue | CatalogBinding, required_permissions: Sequence[_Access]
     ) -> None:
-        """Make the caller the owner of a queue or binding whose owner has lost a permission in `uses`."""
+        """Make the caller the owner of a queue or binding whose owner has lost a permission in `required_permissions`."""
         with suppress(StreamlogError):
-            for each in uses:
-                check_owner_permission(self.core.view, known, *each)
+            for permission in required_permissions:
+                check_owner_permission(self.core.view, existing_entry, *permission)
             return
-        adopted = known._replace(owner=self.guard.user, owner_roles=self.guard.roles)
-        await self.core.mirror.execute(catalog.ACTION_UPDATE, adopted)
-        self.guard.record_change("Adopt", adopted)
+        adopted_entry = existing_entry._replace(owner=self.guard.user, owner_roles=self.guard.roles)
+        await self.core.mirror.execute(catalog.ACTION_UPDATE, adopted_entry)
+        self.guard.record_change("Adopt", adopted_entry)
 
 
 def _permission_to_forward(kind: str, name: str) -> _Access:
@@ -452,8 +470,8 @@ async def _make_deletion_retriable(attempt: Callable[[], Awaitable[QueueCounts]]
 
 def _check_not_reserved(kind: str, name: str) -> None:
     if not name:
-        why = "operation not permitted on the default exchange"
-        raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        error_message = "operation not permitted on the default exchange"
+        raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
     for prefix in filter(name.startswith, names.RESERVED_PREFIXES):
-        why = f"{kind} name {name!r} contains reserved prefix '{prefix}*'"
-        raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+        error_message = f"{kind} name {name!r} contains reserved prefix '{prefix}*'"
+        raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)

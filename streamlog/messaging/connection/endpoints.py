@@ -123,8 +123,8 @@ class ImplicitDestinations:
             forward_to=names.TOPIC_EXCHANGE, owner_roles=roles
         )
         await self._session.create_queue(queue)
-        if (known := self._find_queue(name)) and known.owner_roles != roles:
-            await self._mirror.execute(ACTION_UPDATE, known._replace(owner_roles=roles))
+        if (existing_queue := self._find_queue(name)) and existing_queue.owner_roles != roles:
+            await self._mirror.execute(ACTION_UPDATE, existing_queue._replace(owner_roles=roles))
         self._has_delay_queue = True
 
     async def create_temporary_queue(self) -> str:
@@ -162,8 +162,10 @@ class ImplicitDestinations:
         await self._session.core.current_topology()
         if not address.exchange:
             if options.selector.strip():
-                why = f"selectors are supported only on topics, and {address.key!r} is a queue"
-                raise StreamlogError(Reason.INVALID_REQUEST, why)
+                error_message = (
+                    f"selectors are supported only on topics, and {address.key!r} is a queue"
+                )
+                raise StreamlogError(Reason.INVALID_REQUEST, error_message)
             if not self.is_ready_to_publish(address):
                 self._guard.check("take from", QUEUE, address.key)
             await self._create_if_missing(address, arguments)
@@ -173,12 +175,12 @@ class ImplicitDestinations:
         self._guard.check(
             "take from", *binding_source_resource(address.exchange, address.binding_key)
         )
-        queue, condition = await self._plan_subscription(address, options, arguments)
+        queue, binding_arguments = await self._plan_subscription(address, options, arguments)
         try:
             if self._find_queue(queue.name) is None:
                 await self._session.create_queue(queue)
             await self._session.bind(
-                address.exchange, QUEUE, queue.name, address.binding_key, condition
+                address.exchange, QUEUE, queue.name, address.binding_key, binding_arguments
             )
             return await channel.consume(
                 queue.name,
@@ -189,11 +191,15 @@ class ImplicitDestinations:
                 keeps_groups=options.is_shared,
             )
         except BaseException as error:
-            if queue.session and (left := self._find_queue(queue.name)):
-                self._session.core.hosts.delete_in_background(left)
+            if queue.session and (leftover_queue := self._find_queue(queue.name)):
+                self._session.core.hosts.delete_in_background(leftover_queue)
             if isinstance(error, StreamlogError) and error.reason is Reason.RESOURCE_RESERVED:
-                what = f"the subscription {options.name!r} of the client id {options.client_id!r}"
-                raise StreamlogError(error.reason, f"{what} already has a consumer") from None
+                subscription_description = (
+                    f"the subscription {options.name!r} of the client id {options.client_id!r}"
+                )
+                raise StreamlogError(
+                    error.reason, f"{subscription_description} already has a consumer"
+                ) from None
             raise
 
     async def _plan_subscription(
@@ -205,38 +211,46 @@ class ImplicitDestinations:
         """
         self._mirror.topology.require_exchange(self._vhost, address.exchange)
         filters = {SELECTOR: options.selector.strip(), NO_LOCAL: options.not_from}
-        condition: Table = {name: value for name, value in filters.items() if value}
-        compile_binding_filter(text := serialize_arguments(condition))
+        binding_arguments: Table = {name: value for name, value in filters.items() if value}
+        compile_binding_filter(arguments_json := serialize_arguments(binding_arguments))
         is_named = options.is_durable or options.is_shared
         if options.is_shared and not options.is_durable:
             # The queue must expire even if it never gets a consumer.
             arguments = {"x-expires": 60_000, **(arguments or {})}
         if queue_options(serialize_arguments(arguments)).dead_letter_exchange is not None:
-            why = "a subscription cannot have x-dead-letter-exchange; bind a queue that has it instead"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = "a subscription cannot have x-dead-letter-exchange; bind a queue that has it instead"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         name = self._subscription_queue_name(
             options if is_named else SubscriptionOptions(self._random_name())
         )
-        known = self._first_binding_to(name)
-        wanted = address.exchange, address.binding_key, text
-        differs = known and (known.source, known.key, known.arguments) != wanted
-        if is_named and (differs or self._find_queue(name) is None):
+        existing_binding = self._first_binding_to(name)
+        requested_binding = address.exchange, address.binding_key, arguments_json
+        has_changed = (
+            existing_binding
+            and (existing_binding.source, existing_binding.key, existing_binding.arguments)
+            != requested_binding
+        )
+        if is_named and (has_changed or self._find_queue(name) is None):
             self._guard.check("declare", QUEUE, name)
-        if differs:
+        if has_changed:
             await self._session.delete_queue(name, if_unused=True)  # JMS asks for this.
         queue = self._new_queue_entry(name, is_exclusive=not is_named)
         return queue._replace(
             auto_delete=not options.is_durable, arguments=serialize_arguments(arguments)
-        ), condition
+        ), binding_arguments
 
     async def describe_subscription(
         self, options: SubscriptionOptions
     ) -> tuple[Address, str] | None:
         """Return the address and the selector of a named subscription, or None if there is none."""
         await self._session.core.current_topology()
-        if (known := self._first_binding_to(self._subscription_queue_name(options))) is None:
+        if (
+            existing_binding := self._first_binding_to(self._subscription_queue_name(options))
+        ) is None:
             return None
-        return Address(known.source, known.key), json.loads(known.arguments).get(SELECTOR, "")
+        return Address(existing_binding.source, existing_binding.key), json.loads(
+            existing_binding.arguments
+        ).get(SELECTOR, "")
 
     async def unsubscribe(self, options: SubscriptionOptions) -> None:
         """Delete a named subscription. Raises DECLARATION_CONFLICT if it has a consumer."""

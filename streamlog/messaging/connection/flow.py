@@ -82,8 +82,8 @@ class FlowControl:
             and self._core.clock.monotonic_ms() > self._last_progress_ms + STALLED_MS
         ):
             return False
-        unstored = self._core.destinations.unstored_bytes
-        return self.unstored_bytes < SESSION_UNSTORED_BYTES_MAX and unstored.may_take(
+        unstored_limit = self._core.destinations.unstored_bytes
+        return self.unstored_bytes < SESSION_UNSTORED_BYTES_MAX and unstored_limit.may_take(
             self._guard.user
         )
 
@@ -113,10 +113,11 @@ class FlowControl:
 
     def check_room_for_consumer(self) -> None:
         """Raise INVALID_REQUEST if the node has too many consumers."""
-        if not (consumers := self._core.consumer_limit).may_take(self._guard.user):
-            why = f"the node has reached its limit of {consumers.limit:,} consumers"
+        if not (consumer_limit := self._core.consumer_limit).may_take(self._guard.user):
+            error_message = f"the node has reached its limit of {consumer_limit.limit:,} consumers"
             raise StreamlogError(
-                Reason.INVALID_REQUEST, why + consumers.describe_user_share(self._guard.user)
+                Reason.INVALID_REQUEST,
+                error_message + consumer_limit.describe_user_share(self._guard.user),
             )
 
     def close(self) -> None:

@@ -73,18 +73,20 @@ class LiveSubscriber:
         check_name("group", group)
         self._guard.check("take from", *_permission_resource(kind, key))
         self._guard.charge_quota(QuotaKind.CALL, 1)
-        self.subscriptions[new := self._routes.add(self, self._vhost, kind, key, group)] = None
-        new.tag = tag
+        self.subscriptions[
+            subscription := self._routes.add(self, self._vhost, kind, key, group)
+        ] = None
+        subscription.tag = tag
         self._last_route_edit = self._routes.edit_count
-        return new
+        return subscription
 
-    def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
-        """End a subscription now, or once it has received `after` messages in total.
+    def unsubscribe(self, subscription: LiveSubscription, max_message_count: int = 0) -> None:
+        """End a subscription now, or once it has received `max_message_count` messages in total.
 
         Messages that are already waiting can still be taken.
         """
-        subscription.messages_max = after
-        if subscription.received >= after and subscription in self.subscriptions:
+        subscription.messages_max = max_message_count
+        if subscription.received >= max_message_count and subscription in self.subscriptions:
             del self.subscriptions[subscription]
             self._routes.remove(subscription)
             self._last_route_edit = self._routes.edit_count
@@ -108,53 +110,57 @@ class LiveSubscriber:
 
         A message with that key would miss them otherwise.
         """
-        new = self._routes.unannounced
-        edit = self._routes.edit_count
-        if new.routes and any(each.vhost == self._vhost for each in new.match(key)):
+        unannounced_index = self._routes.unannounced
+        edit_count = self._routes.edit_count
+        if unannounced_index.routes and any(
+            route.vhost == self._vhost for route in unannounced_index.match(key)
+        ):
             await self._routes.progress.wait_until(
-                lambda: self._routes.announced_edit_count >= edit
+                lambda: self._routes.announced_edit_count >= edit_count
             )
 
     def count_receivers(self, key: str) -> int:
         """Return how many live subscriptions in the cluster would get a message with this key."""
         routes = self._core.mirror.topology.live_routes(self._vhost, key)
-        groups = {each.group for each in routes if each.group}
-        return len(groups) + sum([each.subscribers for each in routes if not each.group])
+        groups = {route.group for route in routes if route.group}
+        return len(groups) + sum([route.subscribers for route in routes if not route.group])
 
     def has_receivers(self, key: str) -> bool:
         """Return whether any live subscription would get this connection's message with this key."""
         routes = self._core.mirror.topology.live_routes(self._vhost, key)
-        left_out = len(self.matching_subscriptions(key)) if self.not_from else 0
-        return sum([each.subscribers for each in routes]) > left_out
+        own_subscription_count = len(self.matching_subscriptions(key)) if self.not_from else 0
+        return sum([route.subscribers for route in routes]) > own_subscription_count
 
     def matching_subscriptions(self, key: str) -> list[LiveSubscription]:
         """Return this connection's announced subscriptions that match a routing key."""
-        found: list[LiveSubscription] = []
+        subscriptions: list[LiveSubscription] = []
         for entry in self._core.mirror.topology.live_routes(self._vhost, key):
             if route := self._routes.by_number.get(entry.number):
-                fewer, more = sorted((route.subscriptions, self.subscriptions), key=len)
-                found += [each for each in fewer if each in more]
-        return found
+                smaller_set, larger_set = sorted((route.subscriptions, self.subscriptions), key=len)
+                subscriptions += [
+                    subscription for subscription in smaller_set if subscription in larger_set
+                ]
+        return subscriptions
 
     async def subscription_counts(self, kind: str) -> dict[str, int]:
         """Count the cluster's subscriptions of one kind, for each key that the user may read."""
         index = (await self._core.current_topology()).live_indexes.get(self._vhost)
-        found = dict[str, int]()
-        for number, ((of, key), routes) in enumerate(
+        counts_by_key = dict[str, int]()
+        for step_count, ((route_kind, key), routes) in enumerate(
             list(index.routes.items()) if index else (), 1
         ):
-            if not number % STEPS_PER_YIELD:
+            if not step_count % STEPS_PER_YIELD:
                 await asyncio.sleep(0)
             if (
-                of == kind
+                route_kind == kind
                 and routes
                 and (
                     not self.user
                     or self._guard.is_allowed("take from", *_permission_resource(kind, key))
                 )
             ):
-                found[key] = sum([each.subscribers for each in routes])
-        return found
+                counts_by_key[key] = sum([route.subscribers for route in routes])
+        return counts_by_key
 
     # Messages.
 
@@ -220,8 +226,8 @@ class LiveSubscriber:
         del self._relay.subscribers[self]
         self._on_ready = lambda: None
         self._on_end = lambda _: None
-        for each in list(self.subscriptions):
-            self.unsubscribe(each)
+        for subscription in list(self.subscriptions):
+            self.unsubscribe(subscription)
         self._core.destinations.counters["skipped"] += len(self._inbox)
         while self._inbox:
             _, message = self._inbox.pop()

@@ -69,20 +69,26 @@ class LockedSession:
         core = channel.session.core
         core.require_version("message sessions", VERSION_WITH_STREAMS)
         if session is not None and not 0 < len(session) <= ID_LENGTH_MAX:
-            why = f"a session id must have 1 to {ID_LENGTH_MAX} characters, not {len(session):,}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                f"a session id must have 1 to {ID_LENGTH_MAX} characters, not {len(session):,}"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         token = core.random.getrandbits(63) + 1
-        held = cls(channel, await channel.consume(queue, tag, session_token=token, **options))
+        locked_session = cls(
+            channel, await channel.consume(queue, tag, session_token=token, **options)
+        )
         try:
-            (held.id,) = (await held._call_host(timeout_s, accept=session or "")).sessions
-            if held._remaining_ms < RENEW_BELOW_FRACTION * held._duration_ms:
-                await held.renew()
+            (locked_session.id,) = (
+                await locked_session._call_host(timeout_s, accept=session or "")
+            ).sessions
+            if locked_session._remaining_ms < RENEW_BELOW_FRACTION * locked_session._duration_ms:
+                await locked_session.renew()
         except BaseException:
-            held.close()
+            locked_session.close()
             raise
-        held._on_lock_lost = on_lost
-        held._restart_expiry_timer()
-        return held
+        locked_session._on_lock_lost = on_lost
+        locked_session._restart_expiry_timer()
+        return locked_session
 
     @property
     def _remaining_ms(self) -> float:
@@ -152,8 +158,8 @@ class LockedSession:
             on_lost(lock_lost_error())
 
 
-async def list_sessions(session: VirtualHostOperations, queue: str, skipped: int) -> list[str]:
+async def list_sessions(session: VirtualHostOperations, queue: str, skip_count: int) -> list[str]:
     """Return a page of the sorted ids of the sessions that have messages or a state."""
     session.core.require_version("message sessions", VERSION_WITH_STREAMS)
     link = session.core.destinations.link_to(await session.find_queue(queue, "take from"))
-    return (await link.call(session=pb.SessionCall(list_from=skipped))).sessions[:]
+    return (await link.call(session=pb.SessionCall(list_from=skip_count))).sessions[:]

@@ -54,13 +54,17 @@ class MessageLocks:
         self._guard = guard
         self._by_token: dict[bytes, _LockedDelivery] = {}
 
-    def lock(self, channel: MessagingChannel, number: int, *, is_timed: bool = True) -> MessageLock:
+    def lock(
+        self, channel: MessagingChannel, delivery_number: int, *, is_timed: bool = True
+    ) -> MessageLock:
         """Lock an unsettled delivery. If the lock expires, the delivery counts as failed."""
-        receipt, origin = channel.unsettled[number]
+        receipt, origin = channel.unsettled[delivery_number]
         token = self._core.random.getrandbits(128).to_bytes(16)
-        held = self._by_token[token] = _LockedDelivery(channel, number, origin.link, receipt)
-        channel.settle_callbacks[number] = partial(self._unlock, token)
-        return MessageLock(token, self._extend_lock(held, is_timed=is_timed))
+        locked_delivery = self._by_token[token] = _LockedDelivery(
+            channel, delivery_number, origin.link, receipt
+        )
+        channel.settle_callbacks[delivery_number] = partial(self._unlock, token)
+        return MessageLock(token, self._extend_lock(locked_delivery, is_timed=is_timed))
 
     async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
         """Renew locks and return their new expiry times, or None if one is lost.
@@ -68,17 +72,17 @@ class MessageLocks:
         Raises StreamlogError.
         """
         await self._guard.wait_for_quota(QuotaKind.CALL, 1)
-        by_link: dict[QueueLink, dict[bytes, bytes]] = {}
+        tokens_by_link: dict[QueueLink, dict[bytes, bytes]] = {}
         for token in tokens:
-            if (held := self._by_token.get(token)) is None:
+            if (locked_delivery := self._by_token.get(token)) is None:
                 return None
-            self._guard.check("take from", QUEUE, held.link.queue.name)
-            by_link.setdefault(held.link, {})[held.receipt] = token
+            self._guard.check("take from", QUEUE, locked_delivery.link.queue.name)
+            tokens_by_link.setdefault(locked_delivery.link, {})[locked_delivery.receipt] = token
         self._extend_all(tokens)  # The host may be slow to answer during a failover.
-        for link, by_receipt in by_link.items():
-            for receipt in (await link.call(verify={"receipts": list(by_receipt)})).ended:
-                if held := self._by_token.get(by_receipt[receipt]):
-                    held.channel.settle([held.number], "requeued")
+        for link, tokens_by_receipt in tokens_by_link.items():
+            for receipt in (await link.call(verify={"receipts": list(tokens_by_receipt)})).ended:
+                if locked_delivery := self._by_token.get(tokens_by_receipt[receipt]):
+                    locked_delivery.channel.settle([locked_delivery.number], "requeued")
         return self._extend_all(tokens) if all(map(self._by_token.get, tokens)) else None
 
     def settle(
@@ -94,41 +98,47 @@ class MessageLocks:
         Raises:
             StreamlogError: The settlement is not allowed. The message stays locked.
         """
-        if (held := self._by_token.get(token)) is None:
-            lost = asyncio.get_running_loop().create_future()
-            lost.set_result(False)
-            return lost
-        self._guard.check("take from", QUEUE, held.link.queue.name)
-        settlement = pb.Verdict(receipt=held.receipt, outcome=outcome)
+        if (locked_delivery := self._by_token.get(token)) is None:
+            lock_lost_result = asyncio.get_running_loop().create_future()
+            lock_lost_result.set_result(False)
+            return lock_lost_result
+        self._guard.check("take from", QUEUE, locked_delivery.link.queue.name)
+        settlement = pb.Verdict(receipt=locked_delivery.receipt, outcome=outcome)
         if outcome == "rejected":
-            self._require_dead_letter_queue(held.link)
+            self._require_dead_letter_queue(locked_delivery.link)
             settlement.headers = _encode_rejection_headers(headers) if headers else b""
             self._guard.charge_quota(QuotaKind.FETCH, len(settlement.headers))
         elif headers:
-            why = "the properties of a message can be modified only when it is dead-lettered"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        committed = held.link.settle_with_confirmation(settlement)
-        held.channel.settle([held.number], outcome)
-        return committed
+            error_message = (
+                "the properties of a message can be modified only when it is dead-lettered"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+        confirmation = locked_delivery.link.settle_with_confirmation(settlement)
+        locked_delivery.channel.settle([locked_delivery.number], outcome)
+        return confirmation
 
     def _require_dead_letter_queue(self, link: QueueLink) -> None:
         vhost, name = link.queue.key
-        exists = (vhost, dead_letter_queue_name(name)) in self._core.mirror.topology.queues
-        if not (exists and has_own_dead_letter_queue(name, link.options)):
-            why = f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
-            raise StreamlogError(Reason.INVALID_REQUEST, f"{why} of its own")
+        is_declared = (vhost, dead_letter_queue_name(name)) in self._core.mirror.topology.queues
+        if not (is_declared and has_own_dead_letter_queue(name, link.options)):
+            error_message = (
+                f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, f"{error_message} of its own")
 
     def _extend_all(self, tokens: Sequence[bytes]) -> list[int]:
-        locks = [self._by_token[each] for each in tokens]
-        return [self._extend_lock(each, is_timed=each.timer is not None) for each in locks]
+        locks = [self._by_token[token] for token in tokens]
+        return [self._extend_lock(lock, is_timed=lock.timer is not None) for lock in locks]
 
-    def _extend_lock(self, held: _LockedDelivery, *, is_timed: bool) -> int:
-        duration_ms = held.link.options.lock_duration_ms
-        if held.timer is not None:
-            held.timer.cancel()
+    def _extend_lock(self, locked_delivery: _LockedDelivery, *, is_timed: bool) -> int:
+        duration_ms = locked_delivery.link.options.lock_duration_ms
+        if locked_delivery.timer is not None:
+            locked_delivery.timer.cancel()
         if is_timed:
-            expire = partial(held.channel.settle, [held.number], "requeued")
-            held.timer = asyncio.get_running_loop().call_later(duration_ms / 1_000, expire)
+            expire = partial(locked_delivery.channel.settle, [locked_delivery.number], "requeued")
+            locked_delivery.timer = asyncio.get_running_loop().call_later(
+                duration_ms / 1_000, expire
+            )
         return self._core.clock.wall_ms() + duration_ms
 
     def _unlock(self, token: bytes) -> None:

@@ -124,28 +124,32 @@ class ChannelPublisher:
         destinations = self._core.destinations
         guard = self._session.guard
         routes = self.authorize_and_route(message)
-        first = [to for to in routes if destination_key(to) in destinations.last_refusal_ms]
-        if not first or (len(routes) == 1 and routes[0].kind != RETAINED):
+        refusing_routes = [
+            route for route in routes if destination_key(route) in destinations.last_refusal_ms
+        ]
+        if not refusing_routes or (len(routes) == 1 and routes[0].kind != RETAINED):
             return self.publish(message, body)
         self.send_now()
         records = [self.prepare_envelope(message).serialize_record(body)]
         guard.charge_quota(QuotaKind.PRODUCE, len(records[0]))
-        for to in sorted(
-            first, key=lambda each: -destinations.last_refusal_ms[destination_key(each)]
+        for route in sorted(
+            refusing_routes, key=lambda route: -destinations.last_refusal_ms[destination_key(route)]
         ):
-            check_destination(self._core.view, to)
-            outbox = self.outbox if to.kind in HUB_KINDS else None
-            storing = (
-                outbox.store_repeated(to, records)
+            check_destination(self._core.view, route)
+            outbox = self.outbox if route.kind in HUB_KINDS else None
+            pending_store = (
+                outbox.store_repeated(route, records)
                 if outbox
-                else destinations.store(to, records, guard.user)
+                else destinations.store(route, records, guard.user)
             )
-            if refusals := await storing:
+            if refusals := await pending_store:
                 raise refusals[0]
         self.published_count = self.published_count + 1
         self._unstored_batch_count = self._unstored_batch_count + 1
         self._open_batch = _PublishBatch(
-            self.published_count, [to for to in routes if to not in first], records
+            self.published_count,
+            [route for route in routes if route not in refusing_routes],
+            records,
         )
         self._loop.call_soon(self.send_now)
         return True
@@ -156,35 +160,39 @@ class ChannelPublisher:
         The whole batch is confirmed under one number. The caller limits the size of the batch. If this
         raises StreamlogError, nothing was sent.
         """
-        shares = dict[CatalogBinding, AtomicBatch]()
+        batches_by_destination = dict[CatalogBinding, AtomicBatch]()
         size_bytes = 0
-        unroutable = 0
+        unroutable_count = 0
         for count, (message, body) in enumerate(messages, 1):
             routes = self.authorize_and_route(message)
-            data = self.prepare_envelope(message).serialize_record(body)
-            size_bytes += len(data)
+            record = self.prepare_envelope(message).serialize_record(body)
+            size_bytes += len(record)
             if not routes:
-                unroutable += 1
-            for to in routes:
-                check_destination(self._core.view, to)
-                shares.setdefault(to.destination_only(), AtomicBatch()).append(data)
-            if not count % max(1, ROUTED_COPIES_PER_YIELD // (1 + len(shares))):
+                unroutable_count += 1
+            for route in routes:
+                check_destination(self._core.view, route)
+                batches_by_destination.setdefault(route.destination_only(), AtomicBatch()).append(
+                    record
+                )
+            if not count % max(1, ROUTED_COPIES_PER_YIELD // (1 + len(batches_by_destination))):
                 await asyncio.sleep(0)
         self.send_now()
         destinations = self._core.destinations
         guard = self._session.guard
-        destinations.counters.update(published=len(messages), unroutable=unroutable)
+        destinations.counters.update(published=len(messages), unroutable=unroutable_count)
         guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         self.published_count = self.published_count + 1
         self._unstored_batch_count = self._unstored_batch_count + 1
-        batch = _PublishBatch(self.published_count, [], [b""], unanswered=len(shares) + 1)
+        batch = _PublishBatch(
+            self.published_count, [], [b""], unanswered=len(batches_by_destination) + 1
+        )
 
         def done(refusals: Refusals) -> None:
             self._on_stored(batch, refusals and {0: refusals[min(refusals)]})
             destinations.changes.notify_soon()
 
-        for to, share in shares.items():
-            batch.size_bytes += destinations.put(to, share, guard.user, done)
+        for route, destination_batch in batches_by_destination.items():
+            batch.size_bytes += destinations.put(route, destination_batch, guard.user, done)
         self._flow.add_unstored_bytes(batch.size_bytes)
         self._loop.call_soon(done, dict[int, StreamlogError]())
 
@@ -205,15 +213,21 @@ class ChannelPublisher:
         if message.exchange:
             guard.check_message(topology, message)
             if topology.require_exchange(vhost, message.exchange).internal:
-                why = f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
-                raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+                error_message = (
+                    f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
+                )
+                raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
         else:
             names.check_not_native(message.routing_key)
         destinations = route_message(topology, vhost, message, message.exchange)
-        for to in destinations:
+        for destination in destinations:
             # An address for direct replies is a secret, and whoever knows it may use it.
-            if guard.user and not to.source and not names.node_of_reply_queue(to.destination):
-                guard.check("send to", to.kind, to.destination)
+            if (
+                guard.user
+                and not destination.source
+                and not names.node_of_reply_queue(destination.destination)
+            ):
+                guard.check("send to", destination.kind, destination.destination)
         if message.properties.get("delay_ms") and (destinations or message.exchange):
             return [CatalogBinding(vhost, "", DELAY, names.delay_queue_name(guard.user))]
         return destinations
@@ -226,15 +240,21 @@ class ChannelPublisher:
             check_expiration(ttl)
         for name in ("CC", "BCC") if headers else ():
             if not isinstance(keys := headers.get(name, []), list) or len(keys) > CC_KEYS_MAX:
-                why = f"invalid message: {name} must be an array of at most {CC_KEYS_MAX} keys"
-                raise StreamlogError(Reason.INVALID_REQUEST, why)
+                error_message = (
+                    f"invalid message: {name} must be an array of at most {CC_KEYS_MAX} keys"
+                )
+                raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         if "BCC" in headers:
-            message = replace(message, headers={k: v for k, v in headers.items() if k != "BCC"})
+            message = replace(
+                message, headers={name: value for name, value in headers.items() if name != "BCC"}
+            )
         if properties.get("reply_to") != names.DIRECT_REPLY_TO:
             return message
         if not self.reply_queue:
-            why = f"fast reply consumer does not exist: first consume from {names.DIRECT_REPLY_TO}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                f"fast reply consumer does not exist: first consume from {names.DIRECT_REPLY_TO}"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         return replace(message, properties={**properties, "reply_to": self.reply_queue})
 
     def send_now(self) -> None:
@@ -259,28 +279,30 @@ class ChannelPublisher:
     def _send_batch(self, batch: _PublishBatch) -> None:
         destinations = self._core.destinations
         guard = self._session.guard
-        count = len(batch.records)
-        destinations.counters["published"] += count
-        destinations.counters["unroutable"] += 0 if batch.destinations else count
+        record_count = len(batch.records)
+        destinations.counters["published"] += record_count
+        destinations.counters["unroutable"] += 0 if batch.destinations else record_count
         guard.charge_quota(QuotaKind.PRODUCE, batch.size_bytes)
-        batch.size_bytes, done, hubs = 0, partial(self._on_stored, batch), []
-        for to in batch.destinations:
-            if self.outbox and to.kind in HUB_KINDS:
-                hubs.append(to)
+        batch.size_bytes, on_stored, hub_destinations = 0, partial(self._on_stored, batch), []
+        for destination in batch.destinations:
+            if self.outbox and destination.kind in HUB_KINDS:
+                hub_destinations.append(destination)
                 continue
             try:
-                check_destination(self._core.view, to)
+                check_destination(self._core.view, destination)
             except StreamlogError as error:
-                batch.refusals = dict.fromkeys(range(count), error)
-                destinations.report_refusal(to, count, error)
+                batch.refusals = dict.fromkeys(range(record_count), error)
+                destinations.report_refusal(destination, record_count, error)
             else:
                 batch.unanswered += 1
-                batch.size_bytes += destinations.put(to, batch.records, guard.user, done)
-        if self.outbox and hubs:
+                batch.size_bytes += destinations.put(
+                    destination, batch.records, guard.user, on_stored
+                )
+        if self.outbox and hub_destinations:
             batch.unanswered += 1
-            self.outbox.put(hubs, batch.records, done)
+            self.outbox.put(hub_destinations, batch.records, on_stored)
         self._flow.add_unstored_bytes(batch.size_bytes)
-        done({})
+        on_stored({})
         if not batch.unanswered:
             destinations.changes.notify()
 
@@ -291,7 +313,10 @@ class ChannelPublisher:
             return
         self._unstored_batch_count -= 1
         self._flow.add_unstored_bytes(-batch.size_bytes)
-        first = batch.first_number
+        first_publish_number = batch.first_number
         for error, indexes in groupby(range(len(batch.records)), batch.refusals.get):
-            numbers = range(first, first := first + len(list(indexes)))
-            self.confirm(numbers, error)
+            publish_numbers = range(
+                first_publish_number,
+                first_publish_number := first_publish_number + len(list(indexes)),
+            )
+            self.confirm(publish_numbers, error)

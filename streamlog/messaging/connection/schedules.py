@@ -56,30 +56,34 @@ class MessageScheduler:
         If one message is refused, the others are cancelled unless they are already due.
         """
         _check_count(len(messages))
-        addresses = [Address(each.exchange, each.routing_key) for each, _ in messages]
+        addresses = [Address(envelope.exchange, envelope.routing_key) for envelope, _ in messages]
         for address in dict.fromkeys(addresses):
             await self._implicit_destinations.prepare(address, is_delayed=True)
         await self._flow.wait_until_may_publish()
-        numbers = [
+        schedule_numbers = [
             1 << _NUMBER_BITS | self._core.random.getrandbits(_NUMBER_BITS) for _ in messages
         ]
-        ids = list(map(_schedule_id, addresses, numbers))
+        schedule_ids = list(map(_schedule_id, addresses, schedule_numbers))
         records = list[bytes]()
-        for id_, (message, body) in zip(ids, messages, strict=True):
-            records.append(self._scheduled_record(id_, message, body))
+        for schedule_id, (message, body) in zip(schedule_ids, messages, strict=True):
+            records.append(self._scheduled_record(schedule_id, message, body))
             if not len(records) % STEP_MESSAGES:
                 await asyncio.sleep(0)
         self._guard.charge_quota(QuotaKind.PRODUCE, sum(map(len, records)))
         self._core.destinations.counters["published"] += len(records)
-        to = CatalogBinding(self._vhost, "", DELAY, self._delay_queue)
+        delay_destination = CatalogBinding(self._vhost, "", DELAY, self._delay_queue)
         destinations = self._core.destinations
-        for at in range(0, len(records), STEP_MESSAGES):
+        for chunk_start in range(0, len(records), STEP_MESSAGES):
             if refusals := await destinations.store(
-                to, records[at : at + STEP_MESSAGES], self._guard.user
+                delay_destination,
+                records[chunk_start : chunk_start + STEP_MESSAGES],
+                self._guard.user,
             ):
-                await self._cancel_in_queue(self._delay_queue, ids[: at + STEP_MESSAGES])
+                await self._cancel_in_queue(
+                    self._delay_queue, schedule_ids[: chunk_start + STEP_MESSAGES]
+                )
                 raise refusals[min(refusals)]
-        return numbers
+        return schedule_numbers
 
     def _scheduled_record(self, id_: str, message: Envelope, body: bytes) -> bytes:
         self._publisher.authorize_and_route(message)
@@ -97,37 +101,41 @@ class MessageScheduler:
         """
         _check_count(len(numbers))
         await self._implicit_destinations.prepare(address._replace(creates_queue=False))
-        queues = [
+        delay_queues = [
             name
             for vhost, name in self._core.mirror.topology.queues
             if name.startswith(names.DELAY_PREFIX) and vhost == self._vhost
         ]
-        ids = [_schedule_id(address, each) for each in numbers]
-        cancelled = set[str]()
-        for queue in sorted(queues, key=lambda name: name != self._delay_queue):
-            if left := [each for each in ids if each not in cancelled]:
+        schedule_ids = [_schedule_id(address, number) for number in numbers]
+        cancelled_ids = set[str]()
+        for queue in sorted(delay_queues, key=lambda name: name != self._delay_queue):
+            if remaining_ids := [
+                schedule_id for schedule_id in schedule_ids if schedule_id not in cancelled_ids
+            ]:
                 await self._guard.wait_for_quota(QuotaKind.CALL, 1)
-                cancelled |= await self._cancel_in_queue(queue, left)
-        return [each in cancelled for each in ids]
+                cancelled_ids |= await self._cancel_in_queue(queue, remaining_ids)
+        return [schedule_id in cancelled_ids for schedule_id in schedule_ids]
 
-    async def _cancel_in_queue(self, queue: str, ids: Sequence[str]) -> set[str]:
+    async def _cancel_in_queue(self, queue: str, schedule_ids: Sequence[str]) -> set[str]:
         topic = names.stored_name(self._vhost, queue)
-        cancelled = set[str]()
+        cancelled_ids = set[str]()
         errors = []
 
-        async def cancel(id_: str) -> None:
+        async def cancel(schedule_id: str) -> None:
             try:
-                if await retrying(partial(self._core.cancel_scheduled, topic, id_)):
-                    cancelled.add(id_)
+                if await retrying(partial(self._core.cancel_scheduled, topic, schedule_id)):
+                    cancelled_ids.add(schedule_id)
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_TOPIC:
                     errors.append(error)
 
-        for at in range(0, len(ids), STEP_MESSAGES):
-            await asyncio.gather(*map(cancel, ids[at : at + STEP_MESSAGES]))
+        for chunk_start in range(0, len(schedule_ids), STEP_MESSAGES):
+            await asyncio.gather(
+                *map(cancel, schedule_ids[chunk_start : chunk_start + STEP_MESSAGES])
+            )
             if errors:
                 raise errors[0]
-        return cancelled
+        return cancelled_ids
 
 
 def _schedule_id(address: Address, number: int) -> str:
@@ -137,5 +145,7 @@ def _schedule_id(address: Address, number: int) -> str:
 
 def _check_count(count: int) -> None:
     if count > SCHEDULED_MAX:
-        why = f"the request names {count:,} scheduled messages, and the limit is {SCHEDULED_MAX:,}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"the request names {count:,} scheduled messages, and the limit is {SCHEDULED_MAX:,}"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)

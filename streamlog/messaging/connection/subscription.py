@@ -35,13 +35,13 @@ class ChannelListener(Protocol):
     def deliver(
         self,
         consumer: ChannelConsumer,
-        first: int,
+        first_delivery_number: int,
         records: Sequence[Record],
         *,
         redelivered: bool,
         failures: int,
     ) -> None:
-        """Send a consumer's messages to the client. Their delivery numbers begin at `first`.
+        """Send a consumer's messages to the client. Their delivery numbers begin at `first_delivery_number`.
 
         The adapter may modify the records. `failures` is the number of their earlier deliveries, not
         counting those that were requeued before a client saw them.
@@ -148,11 +148,11 @@ class ChannelConsumer:
 
     async def drain(self) -> None:
         """Deliver the queue's current messages within the client's credit, and then zero the credit."""
-        while before := self.remaining_credit:
+        while previous_credit := self.remaining_credit:
             self.link.renew_credit(self)
             if (
                 not (await self.link.call(query=pb.QUERY_COUNT)).messages
-                or self.remaining_credit == before
+                or self.remaining_credit == previous_credit
             ):
                 break
         self.grant_credit(0)
@@ -160,21 +160,21 @@ class ChannelConsumer:
     def current_credit(self, *, is_new_link: bool = False) -> pb.Credit:
         if is_new_link:
             self._received = self._received_bytes = 0
-        room = min(WINDOW_MESSAGES, self.remaining_credit)
+        message_allowance = min(WINDOW_MESSAGES, self.remaining_credit)
         channel = self._channel
         self._window_fraction_used = 0
         if not self.auto_ack:
-            room = min(
-                room,
+            message_allowance = min(
+                message_allowance,
                 channel.remaining_prefetch,
                 (self.prefetch or UNSETTLED_MAX) - self.unsettled_count,
             )
         is_held_up = self.waiting_deliveries or self._is_paused or self.is_awaiting_requeue
         if is_held_up or not (self.is_running and channel.flow.may_receive()):
-            room = 0
+            message_allowance = 0
         return pb.Credit(
             consumer=self.registration.id,
-            messages=self._received + max(0, room),
+            messages=self._received + max(0, message_allowance),
             size_bytes=self._received_bytes + WINDOW_BYTES,
         )
 
@@ -197,17 +197,19 @@ class ChannelConsumer:
         ):
             self.link.renew_credit(self)
 
-    def drop_duplicates(self, messages: Container[bytes]) -> None:
+    def drop_duplicates(self, message_keys: Container[bytes]) -> None:
         """Discard the waiting copies of messages that a client has acknowledged."""
-        for each in self.waiting_deliveries:
-            for index in reversed(range(len(each.receipts))):
-                if message_key_of(each.receipts[index]) in messages:
-                    self.link.settle([each.receipts.pop(index)], "acknowledged")
-                    del each.records[index]
-                    del each.sequence_numbers[index : index + 1]
-                    del each.enqueued_at_ms[index : index + 1]
-        if not all(each.receipts for each in self.waiting_deliveries):
-            self.waiting_deliveries = [each for each in self.waiting_deliveries if each.receipts]
+        for delivery in self.waiting_deliveries:
+            for index in reversed(range(len(delivery.receipts))):
+                if message_key_of(delivery.receipts[index]) in message_keys:
+                    self.link.settle([delivery.receipts.pop(index)], "acknowledged")
+                    del delivery.records[index]
+                    del delivery.sequence_numbers[index : index + 1]
+                    del delivery.enqueued_at_ms[index : index + 1]
+        if not all(delivery.receipts for delivery in self.waiting_deliveries):
+            self.waiting_deliveries = [
+                delivery for delivery in self.waiting_deliveries if delivery.receipts
+            ]
             self.link.renew_credit(self)
 
     def on_cancelled(self) -> None:

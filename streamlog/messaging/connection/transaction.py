@@ -99,20 +99,22 @@ class CommitBundle:
         """
         record = publisher.prepare_envelope(envelope).serialize_record(body)
         bindings = publisher.authorize_and_route(envelope)
-        for each in bindings:
-            check_destination(self._core.view, each)
-            self._records_for(each.destination_only()).append(record)
+        for binding in bindings:
+            check_destination(self._core.view, binding)
+            self._records_for(binding.destination_only()).append(record)
         self.charge(len(record), len(bindings))
         self._core.destinations.counters.update(published=1, unroutable=0 if bindings else 1)
         return bool(bindings)
 
-    def _records_for(self, to: CatalogBinding) -> list[bytes]:
-        queue = self._core.mirror.topology.queues.get((to.vhost, to.destination))
-        if self.supports_atomic_acks and to.kind == TOPIC:
-            return self.get_or_add_part(partial(TopicPart, self._core, to, self._user), to).records
-        if self.supports_atomic_acks and to.kind == QUEUE and queue and not queue.node:
+    def _records_for(self, destination: CatalogBinding) -> list[bytes]:
+        queue = self._core.mirror.topology.queues.get((destination.vhost, destination.destination))
+        if self.supports_atomic_acks and destination.kind == TOPIC:
+            return self.get_or_add_part(
+                partial(TopicPart, self._core, destination, self._user), destination
+            ).records
+        if self.supports_atomic_acks and destination.kind == QUEUE and queue and not queue.node:
             return self.queue_part(queue).records
-        return self._messages_for_hubs.setdefault(to, [])
+        return self._messages_for_hubs.setdefault(destination, [])
 
     def add_acknowledgements(self, channel: MessagingChannel, numbers: Iterable[int]) -> bool:
         """Add the acknowledgements of deliveries, and return whether all are atomic with the commit.
@@ -137,13 +139,16 @@ class CommitBundle:
         """
         destinations = self._core.destinations
         failures = list[StreamlogError]()
-        later = self._add_hub_parts(may_split=may_split)
+        direct_destinations = self._add_hub_parts(may_split=may_split)
 
         async def work() -> None:
             try:
                 await self._commit_parts(list(self._parts.values()))
                 for refusal in filter(
-                    None, await asyncio.gather(*map(self._store_without_transaction, later))
+                    None,
+                    await asyncio.gather(
+                        *map(self._store_without_transaction, direct_destinations)
+                    ),
                 ):
                     failures.append(refusal if self._is_one_batch() else PartlyStored(refusal))
             except StreamlogError as error:
@@ -166,53 +171,73 @@ class CommitBundle:
 
         Return the destinations that must be written directly instead, outside the transaction.
         """
-        others = self._messages_for_hubs
+        records_by_destination = self._messages_for_hubs
         if self._is_one_batch():
-            return list(others)
+            return list(records_by_destination)
         size_bytes = sum(
-            [len(each) + ROW_OVERHEAD_BYTES for records in others.values() for each in records]
+            [
+                len(record) + ROW_OVERHEAD_BYTES
+                for records in records_by_destination.values()
+                for record in records
+            ]
         )
         if size_bytes > HUB_BYTES_MAX or not self._core.view.has_cluster_version(VERSION_WITH_MQTT):
             if may_split or (
-                self.supports_atomic_acks and all(to.kind in (QUEUE, LIVE) for to in others)
+                self.supports_atomic_acks
+                and all(destination.kind in (QUEUE, LIVE) for destination in records_by_destination)
             ):
-                return list(others)
-            why = f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"
-            raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{why}; commit fewer at a time")
-        for hub in sorted({*map(hub_of_destination, others)}):
-            commit = _hub_commit_message(
-                {to: each for to, each in others.items() if hub_of_destination(to) == hub}
+                return list(records_by_destination)
+            error_message = (
+                f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"
             )
-            about = self._core.hub_clients[hub], self._session.vhost, self._user, commit
-            self.get_or_add_part(partial(HubPart, *about), hub)
+            raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{error_message}; commit fewer at a time")
+        for hub in sorted({*map(hub_of_destination, records_by_destination)}):
+            commit = _hub_commit_message(
+                {
+                    destination: records
+                    for destination, records in records_by_destination.items()
+                    if hub_of_destination(destination) == hub
+                }
+            )
+            part_arguments = self._core.hub_clients[hub], self._session.vhost, self._user, commit
+            self.get_or_add_part(partial(HubPart, *part_arguments), hub)
         return []
 
     def _is_one_batch(self) -> bool:
         """Return whether the transaction is just one batch, for one destination that has no log."""
         if self._parts or len(self._messages_for_hubs) != 1:
             return False
-        ((to, records),) = self._messages_for_hubs.items()
-        return len(records) == 1 or (to.kind == QUEUE and len(split_into_batches(records)) == 1)
+        ((destination, records),) = self._messages_for_hubs.items()
+        return len(records) == 1 or (
+            destination.kind == QUEUE and len(split_into_batches(records)) == 1
+        )
 
-    async def _store_without_transaction(self, to: CatalogBinding) -> StreamlogError | None:
-        for _, batch in split_into_batches(self._messages_for_hubs[to]):
-            if refusals := await self._core.destinations.store(to, AtomicBatch(batch), self._user):
+    async def _store_without_transaction(
+        self, destination: CatalogBinding
+    ) -> StreamlogError | None:
+        for _, batch in split_into_batches(self._messages_for_hubs[destination]):
+            if refusals := await self._core.destinations.store(
+                destination, AtomicBatch(batch), self._user
+            ):
                 return refusals[min(refusals)]
         return None
 
     async def _commit_parts(self, parts: list[CommitPart]) -> None:
         async def write(writer: Writer) -> bool:
-            first = await _store_parts([each for each in parts if each.may_refuse], writer)
+            has_earlier_part_joined = await _store_parts(
+                [part for part in parts if part.may_refuse], writer
+            )
             return (
-                await _store_parts([each for each in parts if not each.may_refuse], writer) or first
+                await _store_parts([part for part in parts if not part.may_refuse], writer)
+                or has_earlier_part_joined
             )
 
         if len(parts) == 1 and parts[0].is_atomic_without_transaction:
             await parts[0].store_without_transaction()
         elif parts:
             await self._core.producers.run_transaction(write, self._size_bytes)
-            for each in parts:
-                await each.after_commit()
+            for part in parts:
+                await part.after_commit()
 
 
 async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
@@ -220,37 +245,37 @@ async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
 
     The writes run concurrently. After a failure no further write starts, and the first error is raised.
     """
-    remaining = iter(parts)
-    joined = list[bool]()
+    remaining_parts = iter(parts)
+    joined_flags = list[bool]()
     failures = list[StreamlogError]()
 
     async def work() -> None:
         try:
-            while not failures and (part := next(remaining, None)):
-                joined.append(await part.store_in_transaction(writer))
+            while not failures and (part := next(remaining_parts, None)):
+                joined_flags.append(await part.store_in_transaction(writer))
         except StreamlogError as error:
             failures.append(error)
 
     await asyncio.gather(*[work() for _ in parts[:CONCURRENT_PARTITIONS_MAX]])
     if failures:
         raise failures[0]
-    return any(joined)
+    return any(joined_flags)
 
 
-def _hub_commit_message(others: dict[CatalogBinding, list[bytes]]) -> pb.Commit:
+def _hub_commit_message(records_by_destination: dict[CatalogBinding, list[bytes]]) -> pb.Commit:
     """Build the `pb.Commit` that gives a hub a transaction's messages and their destinations.
 
     A message that has several destinations is included once.
     """
     commit = pb.Commit()
-    seen = dict[int, int]()
-    for place, (to, records) in enumerate(others.items()):
-        commit.destinations.append(to.destination_label)
-        last = -1
+    indexes_by_record_id = dict[int, int]()
+    for destination_index, (destination, records) in enumerate(records_by_destination.items()):
+        commit.destinations.append(destination.destination_label)
+        last_message_index = -1
         for record in records:
-            if (index := seen.get(id(record), -1)) <= last:
+            if (index := indexes_by_record_id.get(id(record), -1)) <= last_message_index:
                 # Each destination's messages must stay in order.
-                index = seen[id(record)] = len(commit.messages)
+                index = indexes_by_record_id[id(record)] = len(commit.messages)
                 commit.messages.add(record=record)
-            commit.messages[last := index].destinations.append(place)
+            commit.messages[last_message_index := index].destinations.append(destination_index)
     return commit

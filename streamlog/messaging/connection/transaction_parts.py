@@ -93,8 +93,8 @@ class QueuePart(CommitPart):
         answers: asyncio.Queue[tuple[int, StreamlogError | None]] = asyncio.Queue()
         link.put(
             records,
-            lambda no: answers.put_nowait(
-                (link.queue_length - link.later_records_stored, no.get(0))
+            lambda refusals: answers.put_nowait(
+                (link.queue_length - link.later_records_stored, refusals.get(0))
             ),
         )
         self.queue_length, refusal = await answers.get()

@@ -108,9 +108,9 @@ class QueueBacklog:
         """
         if self._bytes_max < inf and self._ready_count != self.store.ready_count:
             async with self._length_limit_lock:
-                if self._ready_count != (ready := self.store.ready_count):
+                if self._ready_count != (ready_count := self.store.ready_count):
                     self._ready_bytes = await self.store.ready_bytes()
-                    self._ready_count = ready
+                    self._ready_count = ready_count
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
         """Store a published batch, or as many of its first records as the queue's length limits allow.
@@ -120,44 +120,52 @@ class QueueBacklog:
         """
         records = list(map(Record.FromString, batch.records))
         now_ms = self._clock.wall_ms()
-        for each in records:
-            each.timestamp_delta_ms = now_ms
+        for record in records:
+            record.timestamp_delta_ms = now_ms
         if not self.has_length_limit:
             await self.store.append(records, batch)
             return pb.CarryResponse(messages=len(records))
         # The wait is bounded, because the queue's own dead letters may be among these records.
         for _ in range(RETRY_MS // OVERFLOW_POLL_MS):
-            excess = (self.store.ready_count - self._length_max) if self._drops_head else 0
-            if len(self.to_forward) + max(0, excess) < OVERFLOW_MAX:
+            excess_count = (self.store.ready_count - self._length_max) if self._drops_head else 0
+            if len(self.to_forward) + max(0, excess_count) < OVERFLOW_MAX:
                 break
             await asyncio.sleep(OVERFLOW_POLL_MS / 1_000)
         async with self._length_limit_lock:
             count = self._count_records_that_fit(records)
-            joined = set(batch.joined)
+            joined_indexes = set(batch.joined)
             if batch.transactional_id and count < len(records):
                 count = 0
-            while count in joined:
+            while count in joined_indexes:
                 count -= 1
             if count or batch.may_be_repeated:
                 count = await self.store.append(records[:count], batch)
-                self._ready_bytes += sum([len(each.value) for each in records[:count]])
+                self._ready_bytes += sum([len(record.value) for record in records[:count]])
                 self._ready_count += count
         if count == len(records):
             return pb.CarryResponse(messages=count)
-        is_passed_on = self._options.overflow == "reject-publish-dlx" and not batch.transactional_id
-        if is_passed_on:
+        is_dead_lettered = (
+            self._options.overflow == "reject-publish-dlx" and not batch.transactional_id
+        )
+        if is_dead_lettered:
             self._forwarder.dead_letter_overflow(self._queue, records[count:])
-        why = f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
-        retry_after_ms = 0 if is_passed_on else RETRY_MS
-        full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=retry_after_ms)
-        return pb.CarryResponse(messages=count, refusal=to_proto(full))
+        error_message = (
+            f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
+        )
+        retry_after_ms = 0 if is_dead_lettered else RETRY_MS
+        queue_full_error = StreamlogError(
+            Reason.QUEUE_FULL, error_message, retry_after_ms=retry_after_ms
+        )
+        return pb.CarryResponse(messages=count, refusal=to_proto(queue_full_error))
 
     def _count_records_that_fit(self, records: Sequence[Record]) -> int:
         if self._drops_head:
             return len(records)
-        sizes = accumulate(len(each.value) for each in records)
-        fitting = sum(self._ready_bytes + size <= self._bytes_max for size in sizes)
-        return int(max(0, min(fitting, self._length_max - self.store.ready_count)))
+        cumulative_sizes = accumulate(len(record.value) for record in records)
+        fitting_count = sum(
+            self._ready_bytes + size <= self._bytes_max for size in cumulative_sizes
+        )
+        return int(max(0, min(fitting_count, self._length_max - self.store.ready_count)))
 
     async def take(
         self, count: int, as_of_ms: int, source: MessageSource | None = None
@@ -167,32 +175,36 @@ class QueueBacklog:
         A message that was never delivered has expired if its time ran out before `as_of_ms`. A
         redelivered message is compared with the current time.
         """
-        while taken := await self._take_from_store(count, source):
-            alive = list[TakenMessage]()
-            expired = list[bytes]()
+        while taken_messages := await self._take_from_store(count, source):
+            unexpired_messages = list[TakenMessage]()
+            expired_receipts = list[bytes]()
             now_ms = self._clock.wall_ms()
-            for each in taken:
-                evaluated_at_ms = now_ms if each.redelivered else as_of_ms
-                if self._expiry_ms(each.record, each.stored_at_ms) < evaluated_at_ms:
-                    expired.append(each.receipt)
+            for message in taken_messages:
+                evaluated_at_ms = now_ms if message.redelivered else as_of_ms
+                if self._expiry_ms(message.record, message.stored_at_ms) < evaluated_at_ms:
+                    expired_receipts.append(message.receipt)
                 else:
-                    alive.append(
-                        each if each.deliveries < 2 else self._with_delivery_count_header(each)
+                    unexpired_messages.append(
+                        message
+                        if message.deliveries < 2
+                        else self._with_delivery_count_header(message)
                     )
-            self._dead_letter_or_drop(expired, EXPIRED)
-            if alive:
-                return alive
+            self._dead_letter_or_drop(expired_receipts, EXPIRED)
+            if unexpired_messages:
+                return unexpired_messages
             await asyncio.sleep(0)
         return []
 
     async def _take_from_store(
         self, count: int, source: MessageSource | None = None
     ) -> list[TakenMessage]:
-        taken = await (source or self.store.take)(count) if self.store.has_deliverable else []
+        taken_messages = (
+            await (source or self.store.take)(count) if self.store.has_deliverable else []
+        )
         if self._bytes_max < inf:
-            self._ready_bytes -= sum([len(each.record.value) for each in taken])
-            self._ready_count -= len(taken)
-        return taken
+            self._ready_bytes -= sum([len(message.record.value) for message in taken_messages])
+            self._ready_count -= len(taken_messages)
+        return taken_messages
 
     async def browse(self, page: pb.Browse) -> pb.CarryResponse:
         """Return a page of messages without taking them.
@@ -201,70 +213,78 @@ class QueueBacklog:
         """
         is_search = page.HasField("group_id")
         now_ms = self._clock.wall_ms()
-        found, next_number = await self.store.browse(
+        browsed_messages, next_number = await self.store.browse(
             page.first, SEARCH_STEP_MESSAGES if is_search else max(page.count, STEP_MESSAGES)
         )
-        shown = [
-            each
-            for each in found
-            if not is_search or group_id(each.record) == page.group_id
-            if each.is_taken or self._expiry_ms(each.record, each.enqueued_at_ms) >= now_ms
+        visible_messages = [
+            message
+            for message in browsed_messages
+            if not is_search or group_id(message.record) == page.group_id
+            if message.is_taken or self._expiry_ms(message.record, message.enqueued_at_ms) >= now_ms
         ]
-        if len(shown) > page.count:
-            next_number = shown[page.count].sequence_number
-        return pb.CarryResponse(browsed=shown[: page.count], next_number=next_number)
+        if len(visible_messages) > page.count:
+            next_number = visible_messages[page.count].sequence_number
+        return pb.CarryResponse(browsed=visible_messages[: page.count], next_number=next_number)
 
     def _expiry_ms(self, record: Record, stored_at_ms: int) -> float:
         own_ms = expiration_ms(record)
         return stored_at_ms + (self._ttl_ms if own_ms is None else min(own_ms, self._ttl_ms))
 
-    def _with_delivery_count_header(self, taken: TakenMessage) -> TakenMessage:
+    def _with_delivery_count_header(self, taken_message: TakenMessage) -> TakenMessage:
         if self._options.type != "quorum":
-            return taken
-        envelope = Envelope.from_record(taken.record)
-        headers = {**(envelope.headers or {}), "x-delivery-count": taken.deliveries - 1}
-        data = replace(envelope, headers=headers).serialize_record(taken.record.value)
-        return taken._replace(record=Record.FromString(data))
+            return taken_message
+        envelope = Envelope.from_record(taken_message.record)
+        headers = {**(envelope.headers or {}), "x-delivery-count": taken_message.deliveries - 1}
+        encoded_record = replace(envelope, headers=headers).serialize_record(
+            taken_message.record.value
+        )
+        return taken_message._replace(record=Record.FromString(encoded_record))
 
     async def settle(self, receipts: Sequence[bytes], how: Settlement) -> None:
         """Apply a consumer's settlement. It may be repeated after an error."""
         options = self._options
         is_plain = options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
-        for first in range(0, len(receipts), STEP_MESSAGES):
-            if first:
+        for chunk_start in range(0, len(receipts), STEP_MESSAGES):
+            if chunk_start:
                 await asyncio.sleep(0)
-            part = receipts[first : first + STEP_MESSAGES]
+            chunk_receipts = receipts[chunk_start : chunk_start + STEP_MESSAGES]
             if how == DISPOSITION_REJECT:
-                self._dead_letter_or_drop(part, REJECTED)
+                self._dead_letter_or_drop(chunk_receipts, REJECTED)
             elif how != RETURN and (how == DISPOSITION_ACK or is_plain):
-                self.store.settle(part, how)
+                self.store.settle(chunk_receipts, how)
             else:
-                await self._requeue(part, how)
+                await self._requeue(chunk_receipts, how)
 
-    async def _requeue(self, receipts: Sequence[bytes], how: Settlement) -> None:
+    async def _requeue(self, receipts: Sequence[bytes], settlement: Settlement) -> None:
         """Requeue messages, applying the queue's retry delay, delivery limit and size accounting."""
         options = self._options
-        has_failed = how == DISPOSITION_NACK
-        spent = []
-        sizes = {}
-        by_delay_ms = dict[int, list[bytes]]()
+        has_failed = settlement == DISPOSITION_NACK
+        exhausted_receipts = []
+        sizes_by_receipt = {}
+        receipts_by_delay_ms = dict[int, list[bytes]]()
         for receipt in dict.fromkeys(receipts):
-            taken = await self.store.get_taken(receipt)
-            if taken and has_failed and 0 <= options.delivery_limit < taken.deliveries:
-                spent.append(receipt)
-            elif taken:
-                sizes[receipt] = len(taken.record.value)
-                failures = taken.deliveries if has_failed else taken.deliveries - 1
-                delay_ms = options.retry_delay_ms(failures, has_failed=has_failed)
-                by_delay_ms.setdefault(delay_ms, []).append(receipt)
-        self._dead_letter_or_drop(spent, DELIVERY_LIMIT)
-        self._ready_bytes += sum(sizes.values())
-        self._ready_count += len(sizes)
-        if how == DISPOSITION_RELEASE:
-            self.store.settle(list(sizes), DISPOSITION_RELEASE)
+            taken_message = await self.store.get_taken(receipt)
+            if (
+                taken_message
+                and has_failed
+                and 0 <= options.delivery_limit < taken_message.deliveries
+            ):
+                exhausted_receipts.append(receipt)
+            elif taken_message:
+                sizes_by_receipt[receipt] = len(taken_message.record.value)
+                failure_count = (
+                    taken_message.deliveries if has_failed else taken_message.deliveries - 1
+                )
+                delay_ms = options.retry_delay_ms(failure_count, has_failed=has_failed)
+                receipts_by_delay_ms.setdefault(delay_ms, []).append(receipt)
+        self._dead_letter_or_drop(exhausted_receipts, DELIVERY_LIMIT)
+        self._ready_bytes += sum(sizes_by_receipt.values())
+        self._ready_count += len(sizes_by_receipt)
+        if settlement == DISPOSITION_RELEASE:
+            self.store.settle(list(sizes_by_receipt), DISPOSITION_RELEASE)
             return
-        for delay_ms, delayed in by_delay_ms.items():
-            self.store.requeue_with_delay(delayed, delay_ms, has_failed=has_failed)
+        for delay_ms, delayed_receipts in receipts_by_delay_ms.items():
+            self.store.requeue_with_delay(delayed_receipts, delay_ms, has_failed=has_failed)
 
     async def remove_excess_and_expired(self) -> float:
         """Remove the overflowing and expired messages, and return the wall-clock time of the next check.
@@ -275,7 +295,8 @@ class QueueBacklog:
         if self._queue.forward_to:
             if len(self.to_forward) < STEP_MESSAGES:
                 self._dead_letter_or_drop(
-                    [each.receipt for each in await self._take_from_store(STEP_MESSAGES)], FORWARDED
+                    [message.receipt for message in await self._take_from_store(STEP_MESSAGES)],
+                    FORWARDED,
                 )
             return inf
         await self._recount_ready_bytes()
@@ -283,24 +304,31 @@ class QueueBacklog:
             now_ms = self._clock.wall_ms()
             reason = MAX_LENGTH_REACHED
             if not (count := self._drops_head and await self._count_to_drop()):
-                if not (first := await store.peek(1)):
+                if not (head_messages := await store.peek(1)):
                     break
-                if (next_ms := self._expiry_ms(*first[0])) > now_ms:
-                    return next_ms
-                times = [
-                    self._expiry_ms(*each) - now_ms for each in await store.peek(STEP_MESSAGES)
+                if (next_expiry_ms := self._expiry_ms(*head_messages[0])) > now_ms:
+                    return next_expiry_ms
+                times_to_expiry_ms = [
+                    self._expiry_ms(*record_and_time) - now_ms
+                    for record_and_time in await store.peek(STEP_MESSAGES)
                 ]
-                count = len(list(takewhile(lambda ms: ms <= 0, times)))
+                count = len(
+                    list(takewhile(lambda remaining_ms: remaining_ms <= 0, times_to_expiry_ms))
+                )
                 reason = EXPIRED
-            if not (taken := await self._take_from_store(count)):
+            if not (taken_messages := await self._take_from_store(count)):
                 return now_ms + RETRY_MS  # The native queue is paused.
-            gone = list[bytes]()
-            spared = list[bytes]()
-            for each in taken:  # A message of a higher priority may have arrived since the peek.
-                is_alive = self._expiry_ms(each.record, each.stored_at_ms) > now_ms
-                (spared if reason == EXPIRED and is_alive else gone).append(each.receipt)
-            self._dead_letter_or_drop(gone, reason)
-            await self.settle(spared, DISPOSITION_RELEASE)
+            dropped_receipts = list[bytes]()
+            spared_receipts = list[bytes]()
+            for (
+                message
+            ) in taken_messages:  # A message of a higher priority may have arrived since the peek.
+                is_alive = self._expiry_ms(message.record, message.stored_at_ms) > now_ms
+                (spared_receipts if reason == EXPIRED and is_alive else dropped_receipts).append(
+                    message.receipt
+                )
+            self._dead_letter_or_drop(dropped_receipts, reason)
+            await self.settle(spared_receipts, DISPOSITION_RELEASE)
             await asyncio.sleep(0)
         return inf
 
@@ -345,7 +373,7 @@ class QueueBacklog:
             return
         if not self.to_forward:
             self._tasks.start(self._forward_all(), "forward a queue's messages")
-        self.to_forward += [(each, reason) for each in receipts]
+        self.to_forward += [(receipt, reason) for receipt in receipts]
 
     async def _forward_all(self) -> None:
         while self.to_forward:
@@ -360,19 +388,22 @@ class QueueBacklog:
     async def _forward_batch(self) -> None:
         letters: dict[bytes, tuple[Record, str]] = {}
         count = 0
-        room = RECEIVE_BYTES_MAX
+        remaining_bytes = RECEIVE_BYTES_MAX
         for receipt, reason in self.to_forward[:STEP_MESSAGES]:
             count += 1
-            if taken := await self.store.get_taken(receipt):
-                letters[receipt] = self.confirmed_settlements.dead_letter_record(taken), reason
-                if (room := room - letters[receipt][0].ByteSize()) <= 0:
+            if taken_message := await self.store.get_taken(receipt):
+                letters[receipt] = (
+                    self.confirmed_settlements.dead_letter_record(taken_message),
+                    reason,
+                )
+                if (remaining_bytes := remaining_bytes - letters[receipt][0].ByteSize()) <= 0:
                     break
         await self._forwarder.forward(
             self._queue, list(letters.values()), self._set_forwarding_problem
         )
         self.store.settle(list(letters), DISPOSITION_ACK)
-        gone = [receipt for receipt, _ in self.to_forward[:count]]
-        self.confirmed_settlements.confirm(gone, lost=gone - letters.keys())
+        handled_receipts = [receipt for receipt, _ in self.to_forward[:count]]
+        self.confirmed_settlements.confirm(handled_receipts, lost=handled_receipts - letters.keys())
         del self.to_forward[:count]
 
     def _set_forwarding_problem(self, error: StreamlogError) -> None:

@@ -34,17 +34,17 @@ class ConfirmedSettlements:
         settlements, and is confirmed later. Otherwise the link is told that the message's lock is lost.
         The call may be repeated.
         """
-        lost = []
-        for each in update.verdicts:
-            if each.outcome and self._store.is_taken(each.receipt):
-                getattr(update, each.outcome).append(each.receipt)
-                self._awaiting_confirmation[each.receipt] = sender, each.headers
-            elif each.outcome:
-                sender.unsettled_receipts.pop(each.receipt, None)
-                lost.append(each.receipt)
-            each.outcome = ""
-        if lost and not self._store.has_ended:
-            sender.send(pb.CarryResponse(link=sender.link, lost=lost))
+        lost_receipts = []
+        for verdict in update.verdicts:
+            if verdict.outcome and self._store.is_taken(verdict.receipt):
+                getattr(update, verdict.outcome).append(verdict.receipt)
+                self._awaiting_confirmation[verdict.receipt] = sender, verdict.headers
+            elif verdict.outcome:
+                sender.unsettled_receipts.pop(verdict.receipt, None)
+                lost_receipts.append(verdict.receipt)
+            verdict.outcome = ""
+        if lost_receipts and not self._store.has_ended:
+            sender.send(pb.CarryResponse(link=sender.link, lost=lost_receipts))
 
     def set_dead_letter_headers(self, receipts: Iterable[bytes], headers: Table) -> None:
         """Add headers to the dead letters of messages that the host itself is about to reject."""
@@ -52,13 +52,13 @@ class ConfirmedSettlements:
             receipts, (None, Envelope(headers=headers).serialize_record(b""))
         )
 
-    def dead_letter_record(self, taken: TakenMessage) -> Record:
+    def dead_letter_record(self, taken_message: TakenMessage) -> Record:
         """Return a message's record, with the headers that its consumer added when it rejected it."""
-        if not (headers := self._awaiting_confirmation.get(taken.receipt, (None, b""))[1]):
-            return taken.record
+        if not (headers := self._awaiting_confirmation.get(taken_message.receipt, (None, b""))[1]):
+            return taken_message.record
         added_headers = Envelope.from_record(Record.FromString(headers)).headers or {}
-        message = with_rejection_headers(Envelope.from_record(taken.record), added_headers)
-        return Record.FromString(message.serialize_record(taken.record.value))
+        message = with_rejection_headers(Envelope.from_record(taken_message.record), added_headers)
+        return Record.FromString(message.serialize_record(taken_message.record.value))
 
     def confirm(self, receipts: Iterable[bytes], lost: Container[bytes] = ()) -> None:
         """Confirm the settlements of these messages after the next commit.
@@ -68,15 +68,15 @@ class ConfirmedSettlements:
         responses: dict[LinkAttachment, pb.CarryResponse] = {}
         for receipt in receipts:
             if receipt in self._awaiting_confirmation and not self._store.is_taken(receipt):
-                if (to := self._awaiting_confirmation.pop(receipt)[0]) is None:
+                if (attachment := self._awaiting_confirmation.pop(receipt)[0]) is None:
                     continue
-                response = responses.setdefault(to, pb.CarryResponse(link=to.link))
+                response = responses.setdefault(attachment, pb.CarryResponse(link=attachment.link))
                 (response.lost if receipt in lost else response.committed).append(receipt)
 
         def send() -> None:
             if not self._store.has_ended:
-                for to, response in responses.items():
-                    to.send(response)
+                for attachment, response in responses.items():
+                    attachment.send(response)
 
         if responses:
             self._store.call_when_committed(send, at_once=True)

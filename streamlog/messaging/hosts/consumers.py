@@ -101,7 +101,7 @@ class HostedConsumers:
         if (
             registration.was_active
             and self._is_single_active_consumer
-            and not any(c.messages for c in self.all)
+            and not any(existing_consumer.messages for existing_consumer in self.all)
         ):
             self.all = {consumer: None, **self.all}
         self.all[consumer] = None
@@ -128,35 +128,37 @@ class HostedConsumers:
         elif not line:
             del self._ready_by_priority[consumer.priority]
 
-    def deliver(self, assigned: dict[HostedConsumer, list[TakenMessage]]) -> None:
+    def deliver(self, messages_by_consumer: dict[HostedConsumer, list[TakenMessage]]) -> None:
         """Send each consumer the messages that are assigned to it, in one response for each node."""
         responses: dict[LinkAttachment, pb.CarryResponse] = {}
-        for consumer, messages_of_consumer in assigned.items():
-            to = consumer.attachment
-            response = responses.setdefault(to, pb.CarryResponse(link=to.link))
+        for consumer, messages_of_consumer in messages_by_consumer.items():
+            attachment = consumer.attachment
+            response = responses.setdefault(attachment, pb.CarryResponse(link=attachment.link))
             consumer.messages += len(messages_of_consumer)
-            consumer.size_bytes += add_deliveries(to, response, consumer.id, messages_of_consumer)
+            consumer.size_bytes += add_deliveries(
+                attachment, response, consumer.id, messages_of_consumer
+            )
             while consumer.unreported_buckets:
                 response.deliveries[-1].buckets.append(consumer.unreported_buckets.pop())
             self.update_readiness(consumer, was_served=True)
-        for to, response in responses.items():
-            to.send(response)
+        for attachment, response in responses.items():
+            attachment.send(response)
 
     def next_in_turn(self, count: int) -> list[HostedConsumer]:
         """Return up to `count` consumers whose turn it is."""
         if self._priority_preempts_active and self.all:
-            active = next(iter(self.all))
+            active_consumer = next(iter(self.all))
             self._highest_priority_consumer = self._highest_priority_consumer or max(
                 self.all, key=attrgetter("priority")
             )
-            if self._highest_priority_consumer is not active:
+            if self._highest_priority_consumer is not active_consumer:
                 if (
-                    active.attachment.unsettled_receipts
+                    active_consumer.attachment.unsettled_receipts
                 ):  # The next one must not overtake these messages.
                     return []
                 self.all = {self._highest_priority_consumer: None, **self.all}
         if self._is_single_active_consumer:
-            return [each for each in islice(self.all, 1) if each.credit]
+            return [consumer for consumer in islice(self.all, 1) if consumer.credit]
         return (
             list(islice(self._ready_by_priority[max(self._ready_by_priority)], count))
             if self._ready_by_priority
@@ -171,38 +173,48 @@ def distribute_messages(
 
     The result is ordered so that the consumer that was served last comes last.
     """
-    block = 1 if len(messages) <= ROUND_ROBIN_MESSAGES_MAX else -(-len(messages) // len(consumers))
-    assigned: dict[HostedConsumer, list[T]] = {}
+    block_size = (
+        1 if len(messages) <= ROUND_ROBIN_MESSAGES_MAX else -(-len(messages) // len(consumers))
+    )
+    messages_by_consumer: dict[HostedConsumer, list[T]] = {}
     position = 0
-    turns = list(consumers)
-    for consumer in turns:
+    consumer_rotation = list(consumers)
+    for consumer in consumer_rotation:
         if position >= len(messages):
             break
-        messages_of_consumer = assigned[consumer] = assigned.pop(consumer, [])
-        count = min(block, consumer.credit - len(messages_of_consumer))
+        messages_of_consumer = messages_by_consumer[consumer] = messages_by_consumer.pop(
+            consumer, []
+        )
+        count = min(block_size, consumer.credit - len(messages_of_consumer))
         messages_of_consumer += messages[position : position + count]
         position += count
         if len(messages_of_consumer) < consumer.credit:
-            turns.append(consumer)
-    return assigned
+            consumer_rotation.append(consumer)
+    return messages_by_consumer
 
 
 def add_deliveries(
-    to: LinkAttachment, response: pb.CarryResponse, consumer: int, messages: Sequence[TakenMessage]
+    attachment: LinkAttachment,
+    response: pb.CarryResponse,
+    consumer_id: int,
+    messages: Sequence[TakenMessage],
 ) -> int:
     """Add messages to a response as deliveries, mark them as unsettled, and return their size."""
     size_bytes = 0
-    for (redelivered, deliveries), group in groupby(
+    for (is_redelivered, delivery_count), group in groupby(
         messages, attrgetter("redelivered", "deliveries")
     ):
-        receipts, records, times_ms, _, _, numbers = zip(*group, strict=True)
-        to.unsettled_receipts |= dict.fromkeys(receipts)
-        added = response.deliveries.add(
-            consumer=consumer, receipts=receipts, records=records, redelivered=redelivered
+        receipts, records, times_ms, _, _, sequence_numbers = zip(*group, strict=True)
+        attachment.unsettled_receipts |= dict.fromkeys(receipts)
+        delivery = response.deliveries.add(
+            consumer=consumer_id, receipts=receipts, records=records, redelivered=is_redelivered
         )
-        if consumer in to.consumers and to.consumers[consumer].has_positions:
-            added.sequence_numbers.extend(numbers)
-            added.enqueued_at_ms.extend(times_ms)
-        added.failures, added.size_bytes = max(int(redelivered), deliveries - 1), added.ByteSize()
-        size_bytes += added.size_bytes
+        if consumer_id in attachment.consumers and attachment.consumers[consumer_id].has_positions:
+            delivery.sequence_numbers.extend(sequence_numbers)
+            delivery.enqueued_at_ms.extend(times_ms)
+        delivery.failures, delivery.size_bytes = (
+            max(int(is_redelivered), delivery_count - 1),
+            delivery.ByteSize(),
+        )
+        size_bytes += delivery.size_bytes
     return size_bytes

@@ -53,13 +53,18 @@ class _DueMessage(NamedTuple):
         message = Envelope.from_record(record)
         waited_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
-        only = (message.headers or {}).pop(RETRY_DESTINATION_HEADER, None)
-        pause_ms = min(max(2 * waited_ms if only else 0, FIRST_PAUSE_MS), PAUSE_MS_MAX)
-        return cls(message, record.value, pause_ms), only
+        retry_destination_label = (message.headers or {}).pop(RETRY_DESTINATION_HEADER, None)
+        pause_ms = min(
+            max(2 * waited_ms if retry_destination_label else 0, FIRST_PAUSE_MS), PAUSE_MS_MAX
+        )
+        return cls(message, record.value, pause_ms), retry_destination_label
 
-    def retry_record(self, to: CatalogBinding) -> bytes:
+    def retry_record(self, destination: CatalogBinding) -> bytes:
         """Return the serialized record that schedules another attempt for one destination."""
-        headers = {**(self.message.headers or {}), RETRY_DESTINATION_HEADER: to.destination_label}
+        headers = {
+            **(self.message.headers or {}),
+            RETRY_DESTINATION_HEADER: destination.destination_label,
+        }
         properties = {**self.message.properties, "delay_ms": self.pause_ms}
         return replace(self.message, properties=properties, headers=headers).serialize_record(
             self.body
@@ -80,31 +85,37 @@ async def send_due_messages(
     the pause in milliseconds for each such record.
     """
     batches = dict[CatalogBinding, list[_DueMessage]]()
-    again = list[bytes]()
+    retry_records = list[bytes]()
 
-    def retry(due: _DueMessage, to: CatalogBinding, error: StreamlogError) -> None:
-        again.append(due.retry_record(to))
-        on_retry(error, due.pause_ms)
+    def retry(due_message: _DueMessage, destination: CatalogBinding, error: StreamlogError) -> None:
+        retry_records.append(due_message.retry_record(destination))
+        on_retry(error, due_message.pause_ms)
 
-    for due, only in map(_DueMessage.from_record, records):
-        for to in route_message(topology, queue.vhost, due.message, due.message.exchange):
-            if only in (None, to.destination_label):
+    for due_message, retry_destination_label in map(_DueMessage.from_record, records):
+        for destination in route_message(
+            topology, queue.vhost, due_message.message, due_message.message.exchange
+        ):
+            if retry_destination_label in (None, destination.destination_label):
                 try:
-                    _check_owner_may_send(view, topology, queue, due.message, to)
-                    batches.setdefault(to.destination_only(), []).append(due)
+                    _check_owner_may_send(view, topology, queue, due_message.message, destination)
+                    batches.setdefault(destination.destination_only(), []).append(due_message)
                 except StreamlogError as error:
-                    destinations.report_refusal(to, 1, error)
-                    retry(due, to, error)
+                    destinations.report_refusal(destination, 1, error)
+                    retry(due_message, destination, error)
 
-    async def store(to: CatalogBinding, batch: list[_DueMessage]) -> None:
-        encoded = [each.message.serialize_record(each.body) for each in batch]
-        refusals = await destinations.store(to, encoded, queue.owner)
+    async def store(destination: CatalogBinding, batch: list[_DueMessage]) -> None:
+        encoded_records = [
+            due_message.message.serialize_record(due_message.body) for due_message in batch
+        ]
+        refusals = await destinations.store(destination, encoded_records, queue.owner)
         for index in sorted(refusals):
             if is_transient_refusal(refusals[index]):
-                retry(batch[index], to, refusals[index])
+                retry(batch[index], destination, refusals[index])
 
-    await asyncio.gather(*(store(*each) for each in batches.items()))
-    return again
+    await asyncio.gather(
+        *(store(*destination_and_batch) for destination_and_batch in batches.items())
+    )
+    return retry_records
 
 
 def _check_owner_may_send(
@@ -112,14 +123,14 @@ def _check_owner_may_send(
     topology: Topology,
     queue: CatalogQueue,
     message: Envelope,
-    to: CatalogBinding,
+    destination: CatalogBinding,
 ) -> None:
-    if (start := message.exchange) == TOPIC_EXCHANGE:
+    if (start_exchange := message.exchange) == TOPIC_EXCHANGE:
         for key in routing_keys_of(message):
             check_owner_permission(view, queue, "send to", ROUTING_KEY, key)
-    elif start:
-        check_owner_permission(view, queue, "send to", EXCHANGE, start)
+    elif start_exchange:
+        check_owner_permission(view, queue, "send to", EXCHANGE, start_exchange)
     else:
-        check_owner_permission(view, queue, "send to", to.kind, to.destination)
-    check_forwarded_keys_allowed(view, topology, queue, message, start)
-    check_destination(view, to)
+        check_owner_permission(view, queue, "send to", destination.kind, destination.destination)
+    check_forwarded_keys_allowed(view, topology, queue, message, start_exchange)
+    check_destination(view, destination)

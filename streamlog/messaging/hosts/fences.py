@@ -62,17 +62,17 @@ class DeletionFences:
         if not self._is_known_unfenced(queue):
             raise leader_unavailable_error(f"queue {queue.name!r} may be about to be deleted")
 
-    async def wait_until_unfenced(self, current: Callable[[], CatalogQueue]) -> None:
+    async def wait_until_unfenced(self, get_current_queue: Callable[[], CatalogQueue]) -> None:
         """Wait until the queue is known not to be under deletion, so that a publish may be confirmed.
 
         Failing at once would make the publisher repeat its messages, which some queues would store
         twice.
         """
-        if not self._is_known_unfenced(current()):
+        if not self._is_known_unfenced(get_current_queue()):
             await self._mirror.changes.wait_until(
-                lambda: self._is_known_unfenced(current()), 2 * LEASE_LAPSED_S
+                lambda: self._is_known_unfenced(get_current_queue()), 2 * LEASE_LAPSED_S
             )
-            self.check_unfenced(current())
+            self.check_unfenced(get_current_queue())
 
     async def remove_fence(self, queue: CatalogQueue) -> None:
         """Cancel a queue's pending deletion, by removing the fence token from its catalog entry."""
@@ -91,13 +91,13 @@ class DeletionFences:
         if queue.node or not is_supported:
             return 0
         fence = self._random.getrandbits(63) + 1
-        committed = asyncio.Event()
+        commit_event = asyncio.Event()
         if not await self._mirror.execute(ACTION_FENCE, queue._replace(fence=fence)):
             raise leader_unavailable_error(
                 f"queue {queue.name!r} has changed since its host found it unused"
             )
-        store.call_when_committed(committed.set, at_once=True)
-        await committed.wait()
+        store.call_when_committed(commit_event.set, at_once=True)
+        await commit_event.wait()
         await store.catch_up()
         if store.has_ended:
             raise leader_unavailable_error(f"queue {queue.name!r} is moving to another node")

@@ -72,17 +72,19 @@ class MessageForwarder:
 
     def why_retrying(self, stored_name: str) -> str:
         """Return the error for which a delay queue is retrying some of its messages, or "" if none."""
-        until_ms, why = self._retry_reasons.get(stored_name, (0, ""))
-        return why if self._clock.monotonic_ms() < until_ms else ""
+        until_ms, retry_reason = self._retry_reasons.get(stored_name, (0, ""))
+        return retry_reason if self._clock.monotonic_ms() < until_ms else ""
 
     def _record_retry(self, stored_name: str, error: StreamlogError, pause_ms: int) -> None:
         if stored_name not in self._retry_reasons:
             self._retry_reasons = {
-                name: e for name, e in self._retry_reasons.items() if self.why_retrying(name)
+                name: expiry_and_reason
+                for name, expiry_and_reason in self._retry_reasons.items()
+                if self.why_retrying(name)
             }
         until_ms = self._clock.monotonic_ms() + pause_ms + RETRY_S * 1_000
-        known_ms, _ = self._retry_reasons.get(stored_name, (0, ""))
-        self._retry_reasons[stored_name] = max(until_ms, known_ms), error.message
+        previous_until_ms, _ = self._retry_reasons.get(stored_name, (0, ""))
+        self._retry_reasons[stored_name] = max(until_ms, previous_until_ms), error.message
 
     async def forward(
         self,
@@ -103,30 +105,36 @@ class MessageForwarder:
         topology = await self._mirror.wait_until_current()
         has_delays = queue.name.startswith(DELAY_PREFIX)
 
-        async def store_until_done(to: CatalogBinding, records: list[bytes]) -> None:
+        async def store_until_done(destination: CatalogBinding, records: list[bytes]) -> None:
             while records:
-                refusals = await self._destinations.store(to, records, queue.owner)
-                again = [i for i, e in refusals.items() if is_transient_refusal(e)]
-                if records := [records[index] for index in sorted(again)]:
-                    report(refusals[again[0]])
+                refusals = await self._destinations.store(destination, records, queue.owner)
+                retry_indexes = [
+                    index for index, error in refusals.items() if is_transient_refusal(error)
+                ]
+                if records := [records[index] for index in sorted(retry_indexes)]:
+                    report(refusals[retry_indexes[0]])
                     await asyncio.sleep(RETRY_S)
                     with suppress(StreamlogError):
                         records = (
-                            records if has_delays or to in self._route_batch(queue, letters) else []
+                            records
+                            if has_delays or destination in self._route_batch(queue, letters)
+                            else []
                         )
 
         if has_delays:
-            current = topology.queues.get(queue.key, queue)
-            due = [each for each, _ in letters]
-            again = await send_due_messages(
+            current_queue = topology.queues.get(queue.key, queue)
+            due_records = [record for record, _ in letters]
+            retry_records = await send_due_messages(
                 self._view,
                 topology,
                 self._destinations,
-                current,
-                due,
+                current_queue,
+                due_records,
                 partial(self._record_retry, queue.stored_name),
             )
-            await store_until_done(CatalogBinding(queue.vhost, "", DELAY, queue.name), again)
+            await store_until_done(
+                CatalogBinding(queue.vhost, "", DELAY, queue.name), retry_records
+            )
             return
         if not queue.forward_to and has_own_dead_letter_queue(
             queue.name, queue_options(queue.arguments)
@@ -134,7 +142,10 @@ class MessageForwarder:
             await self._store_in_dead_letter_queue(queue, letters, report)
             return
         await asyncio.gather(
-            *(store_until_done(*each) for each in self._route_batch(queue, letters).items())
+            *(
+                store_until_done(*destination_and_records)
+                for destination_and_records in self._route_batch(queue, letters).items()
+            )
         )
 
     async def _store_in_dead_letter_queue(
@@ -147,7 +158,7 @@ class MessageForwarder:
         options = queue_options(queue.arguments)
         now_ms = self._clock.wall_ms()
         records = []
-        to = CatalogBinding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
+        destination = CatalogBinding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
         options = options._replace(dead_letter_routing_key=None)  # The key and headers stay.
         for record, reason in letters:
             message, _ = make_dead_letter(
@@ -155,10 +166,12 @@ class MessageForwarder:
             )
             records.append(message.serialize_record(record.value))
         while records:
-            self._mirror.topology.require_queue(to.vhost, to.destination)
-            refusals = await self._destinations.store(to, records, queue.owner)
+            self._mirror.topology.require_queue(destination.vhost, destination.destination)
+            refusals = await self._destinations.store(destination, records, queue.owner)
             # A queue that is deleted meanwhile refuses nothing.
-            (await self._mirror.wait_until_current()).require_queue(to.vhost, to.destination)
+            (await self._mirror.wait_until_current()).require_queue(
+                destination.vhost, destination.destination
+            )
             if records := [records[index] for index in sorted(refusals)]:
                 report(refusals[min(refusals)])
                 await asyncio.sleep(RETRY_S)
@@ -168,10 +181,10 @@ class MessageForwarder:
         has_exchange = queue_options(queue.arguments).dead_letter_exchange is not None
         if has_exchange and self._destinations.unstored_bytes.may_take(queue.owner):
             with suppress(StreamlogError):
-                for to, batch in self._route_batch(
-                    queue, [(r, MAX_LENGTH_REACHED) for r in records]
+                for destination, batch in self._route_batch(
+                    queue, [(record, MAX_LENGTH_REACHED) for record in records]
                 ).items():
-                    self._destinations.put(to, batch, queue.owner, lambda _: None)
+                    self._destinations.put(destination, batch, queue.owner, lambda _: None)
 
     def _route_batch(
         self, queue: CatalogQueue, letters: Sequence[tuple[Record, str]]
@@ -180,15 +193,15 @@ class MessageForwarder:
         topology = self._mirror.topology
         options = queue_options(queue.arguments)
         queue = topology.queues.get(queue.key, queue)  # The queue may have another owner by now.
-        start = queue.forward_to or options.dead_letter_exchange or ""
+        start_exchange = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
             check_owner_permission(self._view, queue, "take from", TOPIC, queue.source_topic)
         elif not queue.forward_to:
             check_owner_permission(self._view, queue, "take from", QUEUE, queue.name)
-        if start and (queue.source_topic or not queue.forward_to):
-            check_owner_permission(self._view, queue, "send to", EXCHANGE, start)
+        if start_exchange and (queue.source_topic or not queue.forward_to):
+            check_owner_permission(self._view, queue, "send to", EXCHANGE, start_exchange)
         batches: dict[CatalogBinding, list[bytes]] = {}
-        checked: dict[CatalogBinding, None] = {}
+        bindings_to_check: dict[CatalogBinding, None] = {}
         for record, reason in letters:
             message = Envelope.from_record(record)
             queues = list[str]()
@@ -199,29 +212,35 @@ class MessageForwarder:
                 now_ms = self._clock.wall_ms()
                 message, queues = make_dead_letter(message, queue.name, options, reason, now_ms)
             try:
-                check_forwarded_keys_allowed(self._view, topology, queue, message, start)
+                check_forwarded_keys_allowed(self._view, topology, queue, message, start_exchange)
             except StreamlogError as error:
                 if not queue.source_topic:
                     raise
                 # The record stays in its topic, and must not hold up the records after it.
                 self._destinations.report_refusal(
-                    CatalogBinding(queue.vhost, "", EXCHANGE, start), 1, error
+                    CatalogBinding(queue.vhost, "", EXCHANGE, start_exchange), 1, error
                 )
                 continue
-            if queue.source_topic and start == TOPIC_EXCHANGE and "/" in message.routing_key:
+            if (
+                queue.source_topic
+                and start_exchange == TOPIC_EXCHANGE
+                and "/" in message.routing_key
+            ):
                 self._detect_mqtt_style_key(queue, message.routing_key)
-            avoided = {QUEUE: queues, TOPIC: _source_topics_of(message)}
-            data = message.serialize_record(record.value)
-            for to in route_message(topology, queue.vhost, message, start):
-                if to.destination not in avoided.get(to.kind, ()):
-                    checked[to] = None
-                    batches.setdefault(to.destination_only(), []).append(data)
-        for to in checked:
-            if to.kind == TOPIC:
-                check_bindable_topic(to.destination)
-            if to.kind == TOPIC or not to.source:
-                owned: CatalogQueue | CatalogBinding = to if to.source else queue
-                check_owner_permission(self._view, owned, "send to", to.kind, to.destination)
+            visited_names_by_kind = {QUEUE: queues, TOPIC: _source_topics_of(message)}
+            encoded_record = message.serialize_record(record.value)
+            for binding in route_message(topology, queue.vhost, message, start_exchange):
+                if binding.destination not in visited_names_by_kind.get(binding.kind, ()):
+                    bindings_to_check[binding] = None
+                    batches.setdefault(binding.destination_only(), []).append(encoded_record)
+        for binding in bindings_to_check:
+            if binding.kind == TOPIC:
+                check_bindable_topic(binding.destination)
+            if binding.kind == TOPIC or not binding.source:
+                owned_entry: CatalogQueue | CatalogBinding = binding if binding.source else queue
+                check_owner_permission(
+                    self._view, owned_entry, "send to", binding.kind, binding.destination
+                )
         return batches
 
     def _detect_mqtt_style_key(self, queue: CatalogQueue, key: str) -> None:
@@ -251,5 +270,5 @@ def _forwarded_envelope(message: Envelope, queue: CatalogQueue) -> Envelope:
 
 
 def _source_topics_of(message: Envelope) -> list[str]:
-    listed = (message.headers or {}).get(SOURCE_TOPICS_HEADER)
-    return listed.split(",") if isinstance(listed, str) else []
+    header_value = (message.headers or {}).get(SOURCE_TOPICS_HEADER)
+    return header_value.split(",") if isinstance(header_value, str) else []

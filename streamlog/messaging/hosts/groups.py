@@ -47,50 +47,66 @@ class MessageGroups:
 
         A bucket that another consumer has got meanwhile is skipped.
         """
-        for each in buckets:
-            if self._active_owner(each) is None:
-                self._bucket_owners[each] = consumer
+        for bucket in buckets:
+            if self._active_owner(bucket) is None:
+                self._bucket_owners[bucket] = consumer
 
     def distribute(
-        self, messages: Sequence[TakenMessage], free: Sequence[HostedConsumer]
+        self, messages: Sequence[TakenMessage], free_consumers: Sequence[HostedConsumer]
     ) -> dict[HostedConsumer, list[TakenMessage]]:
         """Assign messages to consumers by message group, and set aside those whose consumer is busy.
 
-        The `free` consumers together must have credit for all the messages.
+        The `free_consumers` together must have credit for all the messages.
         """
-        assigned: dict[HostedConsumer, list[TakenMessage]] = {}
-        turns = (each for each in cycle(free) if len(assigned.get(each, ())) < each.credit)
-        for each in messages:
-            if (group := group_id(each.record)) is None:
-                to = next(turns)
+        messages_by_consumer: dict[HostedConsumer, list[TakenMessage]] = {}
+        consumer_rotation = (
+            consumer
+            for consumer in cycle(free_consumers)
+            if len(messages_by_consumer.get(consumer, ())) < consumer.credit
+        )
+        for message in messages:
+            if (group := group_id(message.record)) is None:
+                recipient = next(consumer_rotation)
             elif owner := self._active_owner(bucket := zlib.crc32(group) % BUCKETS):
-                to = owner
+                recipient = owner
             else:
-                to = self._bucket_owners[bucket] = next(turns)
-                to.unreported_buckets.append(bucket)
-            if to not in self._parked and len(assigned.get(to, ())) < to.credit:
-                assigned.setdefault(to, []).append(each)
+                recipient = self._bucket_owners[bucket] = next(consumer_rotation)
+                recipient.unreported_buckets.append(bucket)
+            if (
+                recipient not in self._parked
+                and len(messages_by_consumer.get(recipient, ())) < recipient.credit
+            ):
+                messages_by_consumer.setdefault(recipient, []).append(message)
             else:
-                self._parked.setdefault(to, deque()).append(each)
+                self._parked.setdefault(recipient, deque()).append(message)
                 self.parked_count += 1
-                self._parked_bytes += each.record.ByteSize()
-        return assigned
+                self._parked_bytes += message.record.ByteSize()
+        return messages_by_consumer
 
     def unpark(self) -> dict[HostedConsumer, list[TakenMessage]]:
         """Remove and return the messages that were set aside for busy consumers which now have credit."""
-        assigned = {}
-        for to, waiting in list(self._parked.items()):
-            if to.credit:
-                assigned[to] = [waiting.popleft() for _ in range(min(to.credit, len(waiting)))]
-                self.parked_count -= len(assigned[to])
-                self._parked_bytes -= sum([each.record.ByteSize() for each in assigned[to]])
-            if not waiting:
-                del self._parked[to]
-        return assigned
+        messages_by_consumer = {}
+        for consumer, parked_messages in list(self._parked.items()):
+            if consumer.credit:
+                messages_by_consumer[consumer] = [
+                    parked_messages.popleft()
+                    for _ in range(min(consumer.credit, len(parked_messages)))
+                ]
+                self.parked_count -= len(messages_by_consumer[consumer])
+                self._parked_bytes -= sum(
+                    [message.record.ByteSize() for message in messages_by_consumer[consumer]]
+                )
+            if not parked_messages:
+                del self._parked[consumer]
+        return messages_by_consumer
 
     def parked_receipts(self) -> list[bytes]:
         """Return the receipts of all messages that are set aside for busy consumers."""
-        return [each.receipt for waiting in self._parked.values() for each in waiting]
+        return [
+            message.receipt
+            for parked_messages in self._parked.values()
+            for message in parked_messages
+        ]
 
     def clear_parked(self) -> None:
         """Forget the messages that were set aside for busy consumers, after they have been requeued."""

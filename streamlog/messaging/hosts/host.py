@@ -169,8 +169,8 @@ class QueueHost:
         if self.has_ended:
             return
         self.has_ended = True
-        for each in self.attached_links:
-            each.send(pb.CarryResponse(link=each.link, error=to_proto(error)))
+        for attachment in self.attached_links:
+            attachment.send(pb.CarryResponse(link=attachment.link, error=to_proto(error)))
         if self._timer is not None:
             self._timer.cancel()
         self._services.on_host_ended(self, error)
@@ -217,27 +217,33 @@ class QueueHost:
                 self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
             await self._delete_if_unused()
             if self.queue.ends_when_empty:
-                about = self._backlog.store, self._services.fences, len(self.consumers.all)
-                self._wake_at(await self.lifetime.delete_list_if_idle(self.queue, *about))
+                idle_check_arguments = (
+                    self._backlog.store,
+                    self._services.fences,
+                    len(self.consumers.all),
+                )
+                self._wake_at(
+                    await self.lifetime.delete_list_if_idle(self.queue, *idle_check_arguments)
+                )
 
     async def _open_store(self) -> None:
-        if former := self.backlog:
+        if former_backlog := self.backlog:
             self._check_still_host()
-        store = await self._services.open_store(self.queue, self.wake, is_first=not former)
-        parts = self._services.forwarder, self._clock, self.tasks, self.wake
-        self._backlog = QueueBacklog(self.queue, store, *parts)
+        store = await self._services.open_store(self.queue, self.wake, is_first=not former_backlog)
+        backlog_dependencies = self._services.forwarder, self._clock, self.tasks, self.wake
+        self._backlog = QueueBacklog(self.queue, store, *backlog_dependencies)
         self._is_store_open = True
         if self._options.requires_session and isinstance(store, NativeQueueStore):
             self._sessions = MessageSessions(
                 self.queue, store, self._backlog, self._clock, self.wake
             )
-        if former:
-            former.close()
-            store.is_inherited |= former.store.is_inherited
+        if former_backlog:
+            former_backlog.close()
+            store.is_inherited |= former_backlog.store.is_inherited
             self._is_backlog_measured = False
-            for each in self.attached_links:
-                if each.consumers:
-                    self._record_recipient_node(each)
+            for attachment in self.attached_links:
+                if attachment.consumers:
+                    self._record_recipient_node(attachment)
 
     def _check_still_host(self) -> None:
         if self._backlog.store.has_ended:
@@ -266,18 +272,24 @@ class QueueHost:
         now_ms = self._clock.wall_ms()
         if groups := self.groups:
             self.consumers.deliver(groups.unpark())
-        while store.has_deliverable and (turn := self.consumers.next_in_turn(store.ready_count)):
+        while store.has_deliverable and (
+            next_consumers := self.consumers.next_in_turn(store.ready_count)
+        ):
             if groups and groups.is_full:
                 break
-            count = min(sum([each.credit for each in turn]), DELIVERY_MESSAGES_MAX)
+            count = min(
+                sum([consumer.credit for consumer in next_consumers]), DELIVERY_MESSAGES_MAX
+            )
             as_of_ms = int(max(min(self._waiting_since_ms, now_ms), now_ms - STORING_GRACE_MS))
-            if not (taken := await self._backlog.take(count, as_of_ms)):
+            if not (taken_messages := await self._backlog.take(count, as_of_ms)):
                 # The native queue may be paused.
                 self._wake_at(self._clock.monotonic_ms() + RETRY_MS)
                 break
             self._check_still_host()
             self.consumers.deliver(
-                (groups.distribute if groups else distribute_messages)(taken, turn)
+                (groups.distribute if groups else distribute_messages)(
+                    taken_messages, next_consumers
+                )
             )
             if store.has_deliverable:
                 await asyncio.sleep(0)
@@ -319,20 +331,31 @@ class QueueHost:
         if attach.held:
             self._record_recipient_node(attachment)
         # This host may not know yet that the node's earlier link has broken.
-        for earlier in list(self.attached_links):
-            if earlier.member == attachment.member and earlier.link < attachment.link:
-                earlier.unsettled_receipts = {
-                    r: None
-                    for r in earlier.unsettled_receipts
-                    if r not in attachment.unsettled_receipts
+        for earlier_attachment in list(self.attached_links):
+            if (
+                earlier_attachment.member == attachment.member
+                and earlier_attachment.link < attachment.link
+            ):
+                earlier_attachment.unsettled_receipts = {
+                    receipt: None
+                    for receipt in earlier_attachment.unsettled_receipts
+                    if receipt not in attachment.unsettled_receipts
                 }
-                await self._detach_link(earlier)
+                await self._detach_link(earlier_attachment)
         await store.claim_inherited(attach.held[:])
-        refused = [each.id for each in attach.consumers if not self._add_consumer(attachment, each)]
+        refused_consumer_ids = [
+            registration.id
+            for registration in attach.consumers
+            if not self._add_consumer(attachment, registration)
+        ]
         self.lifetime.was_consumed |= bool(attach.consumers)
         if store.recipients:
             store.recipients.on_node_reported(attachment.member)
-        self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
+        self._reply(
+            attachment,
+            request,
+            pb.CarryResponse(topics=store.topics, cancelled=refused_consumer_ids),
+        )
 
     async def _detach_link(self, attachment: LinkAttachment) -> None:
         """Remove a link with its consumers, and requeue its unsettled messages."""
@@ -364,25 +387,30 @@ class QueueHost:
             self.consumers.remove(consumer)
             self.lifetime.mark_used()
         for credit in update.credits:
-            if (each := attachment.consumers.get(credit.consumer)) is not None:
-                each.messages_max, each.size_bytes_max = credit.messages, credit.size_bytes
-                self.consumers.update_readiness(each)
+            if (credited_consumer := attachment.consumers.get(credit.consumer)) is not None:
+                credited_consumer.messages_max, credited_consumer.size_bytes_max = (
+                    credit.messages,
+                    credit.size_bytes,
+                )
+                self.consumers.update_readiness(credited_consumer)
         if not update.number:
             return
-        settled: tuple[tuple[Sequence[bytes], Settlement], ...] = (
+        settlement_groups: tuple[tuple[Sequence[bytes], Settlement], ...] = (
             (update.acknowledged, native.DISPOSITION_ACK),
             (update.requeued, native.DISPOSITION_NACK),
             (update.returned, RETURN),
             (update.unseen, native.DISPOSITION_RELEASE),
             (update.rejected, native.DISPOSITION_REJECT),
         )
-        for settled_receipts, how in settled:
+        for settled_receipts, settlement in settlement_groups:
             if receipts := settled_receipts[:]:
-                await self._backlog.settle(receipts, how)
+                await self._backlog.settle(receipts, settlement)
                 for receipt in receipts:
                     attachment.unsettled_receipts.pop(receipt, None)
         if update.verdicts:
-            self._backlog.confirmed_settlements.confirm([each.receipt for each in update.verdicts])
+            self._backlog.confirmed_settlements.confirm(
+                [verdict.receipt for verdict in update.verdicts]
+            )
         if self._sessions:
             for token in update.released:
                 self._sessions.release(token)
@@ -391,20 +419,20 @@ class QueueHost:
             self._reply_when_committed(attachment, pb.CarryRequest(), pb.CarryResponse())
 
     def _reply_when_committed(
-        self, to: LinkAttachment, request: pb.CarryRequest, response: pb.CarryResponse
+        self, attachment: LinkAttachment, request: pb.CarryRequest, response: pb.CarryResponse
     ) -> None:
         """Send a response once the settlements so far are committed."""
 
         def committed() -> None:
             if not self._backlog.store.has_ended:
-                to.is_confirming = False
-                self._reply(to, request, response)
-                if to.last_update_number > response.settled and not request.call:
-                    self._reply_when_committed(to, request, pb.CarryResponse())
+                attachment.is_confirming = False
+                self._reply(attachment, request, response)
+                if attachment.last_update_number > response.settled and not request.call:
+                    self._reply_when_committed(attachment, request, pb.CarryResponse())
 
-        response.settled, to.is_confirming = (
-            to.last_update_number,
-            to.is_confirming or not request.call,
+        response.settled, attachment.is_confirming = (
+            attachment.last_update_number,
+            attachment.is_confirming or not request.call,
         )
         self._backlog.store.call_when_committed(committed, at_once=bool(request.call))
 
@@ -428,16 +456,16 @@ class QueueHost:
             self._reply(attachment, request, response)
 
     def _reply(
-        self, to: LinkAttachment, request: pb.CarryRequest, response: pb.CarryResponse
+        self, attachment: LinkAttachment, request: pb.CarryRequest, response: pb.CarryResponse
     ) -> None:
         response.link, response.call, response.is_sealed = (
-            to.link,
+            attachment.link,
             request.call,
             self.is_being_deleted,
         )
         response.consumers = len(self.consumers.all)
         response.fence = self._deletion_fence
-        to.send(response)
+        attachment.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
         """Raise a retriable error if the queue is being deleted.
@@ -481,7 +509,9 @@ class QueueHost:
             if self._backlog.store.has_deliverable:
                 self.wake()
 
-    async def _handle_session_call(self, to: LinkAttachment, request: pb.CarryRequest) -> None:
+    async def _handle_session_call(
+        self, attachment: LinkAttachment, request: pb.CarryRequest
+    ) -> None:
         is_listing = request.session.HasField("list_from")
         self._check_session_mode(are_wanted=True)
         self._check_usable(needs_counts=is_listing)
@@ -490,18 +520,20 @@ class QueueHost:
             await self._deliver()
         assert self._sessions is not None
         self._sessions.handle_call(
-            to, request.session, partial(self._reply_when_committed, to, request)
+            attachment, request.session, partial(self._reply_when_committed, attachment, request)
         )
 
     def _check_session_mode(self, *, are_wanted: bool) -> None:
         if are_wanted and not self._sessions:
             raise self._queue_error(Reason.INVALID_REQUEST, "has no sessions; receive without one")
         if self._sessions and not are_wanted:
-            why = "requires sessions, so only a session receiver of Service Bus can receive from it"
-            raise self._queue_error(Reason.INVALID_REQUEST, why)
+            problem = (
+                "requires sessions, so only a session receiver of Service Bus can receive from it"
+            )
+            raise self._queue_error(Reason.INVALID_REQUEST, problem)
 
     async def _handle_query(
-        self, to: LinkAttachment, request: pb.CarryRequest
+        self, attachment: LinkAttachment, request: pb.CarryRequest
     ) -> pb.CarryResponse | None:
         """Answer a request such as a get, a browse, a purge, a deletion or a new consumer.
 
@@ -513,12 +545,14 @@ class QueueHost:
         response = pb.CarryResponse()
         if request.query == pb.QUERY_FLUSH:
             await self._delete_if_unused()
-            self._reply_when_committed(to, request, response)
+            self._reply_when_committed(attachment, request, response)
             return None
         if request.HasField("verify"):
-            response.ended.extend([r for r in request.verify.receipts if not store.is_taken(r)])
+            response.ended.extend(
+                [receipt for receipt in request.verify.receipts if not store.is_taken(receipt)]
+            )
             self._reply_when_committed(
-                to, request, response
+                attachment, request, response
             )  # The commit proves that this is still the host.
             return None
         self._check_usable(needs_counts=True)
@@ -529,26 +563,31 @@ class QueueHost:
             await self._requeue_parked_messages()
         if request.query == pb.QUERY_PURGE:
             self.lifetime.mark_used()
-            self._reply_when_committed(to, request, pb.CarryResponse(messages=backlog.purge()))
+            self._reply_when_committed(
+                attachment, request, pb.CarryResponse(messages=backlog.purge())
+            )
             return None
         if request.HasField("seal"):
             await self._begin_deletion_if_allowed(request.seal)
         elif request.HasField("consume"):
             self._check_session_mode(are_wanted=bool(request.consume.session_token))
-            if not self._add_consumer(to, request.consume):
+            if not self._add_consumer(attachment, request.consume):
                 raise self._queue_error(Reason.RESOURCE_RESERVED, "in exclusive use")
             self.lifetime.was_consumed = True
         elif request.query == pb.QUERY_GET or request.take:
             self._check_session_mode(are_wanted=False)
-            self._record_recipient_node(to)
+            self._record_recipient_node(attachment)
             add_deliveries(
-                to, response, 0, await backlog.take(request.take or 1, self._clock.wall_ms())
+                attachment,
+                response,
+                0,
+                await backlog.take(request.take or 1, self._clock.wall_ms()),
             )
             self._check_still_host()
         elif request.HasField("browse"):
             response = await backlog.browse(request.browse)
         elif request.peek:
-            response.bodies.extend([each.value for each, _ in await store.peek(request.peek)])
+            response.bodies.extend([record.value for record, _ in await store.peek(request.peek)])
         self.lifetime.mark_used()
         response.messages = self.ready_count
         return response
@@ -622,6 +661,6 @@ class QueueHost:
         if self.queue.fence and not self.is_being_deleted:
             await self._services.fences.remove_fence(self.queue)
 
-    def _queue_error(self, reason: Reason, why: str) -> StreamlogError:
+    def _queue_error(self, reason: Reason, problem: str) -> StreamlogError:
         queue = self.queue
-        return StreamlogError(reason, f"queue {queue.name!r} in vhost {queue.vhost!r} {why}")
+        return StreamlogError(reason, f"queue {queue.name!r} in vhost {queue.vhost!r} {problem}")

@@ -138,13 +138,13 @@ class QueueHosts:
         return store
 
     def fullest_subscription(self, user: str) -> QueueHost:
-        sizes = {
-            each: each.backlog.store.size_bytes
-            for each in self.running.values()
-            if each.is_subscription and each.queue.owner == user
-            if each.backlog and isinstance(each.backlog.store, MemoryStore)
+        sizes_by_host = {
+            host: host.backlog.store.size_bytes
+            for host in self.running.values()
+            if host.is_subscription and host.queue.owner == user
+            if host.backlog and isinstance(host.backlog.store, MemoryStore)
         }
-        return max(sizes, key=sizes.__getitem__)
+        return max(sizes_by_host, key=sizes_by_host.__getitem__)
 
     def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
         """Delete a queue from the catalog in the background, and retry for as long as that takes.
@@ -172,24 +172,30 @@ class QueueHosts:
 
     # Following the catalog.
 
-    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+    def _on_catalog_change(
+        self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
+    ) -> None:
         if (
-            isinstance(old, CatalogQueue | DeletedQueueStorage)
-            and self._stored_entries.get(old.stored_name) == old
+            isinstance(old_entry, CatalogQueue | DeletedQueueStorage)
+            and self._stored_entries.get(old_entry.stored_name) == old_entry
         ):
-            del self._stored_entries[old.stored_name]
-            self.failures.pop(old.stored_name, None)
+            del self._stored_entries[old_entry.stored_name]
+            self.failures.pop(old_entry.stored_name, None)
             for names in self._names_to_start.values():
-                names.pop(old.stored_name, None)
-        if isinstance(old, CatalogQueue) and (host := self.running.get(old.stored_name)):
-            if isinstance(new, CatalogQueue) and new.queue_id == host.queue.queue_id:
-                host.queue = new
+                names.pop(old_entry.stored_name, None)
+        if isinstance(old_entry, CatalogQueue) and (
+            host := self.running.get(old_entry.stored_name)
+        ):
+            if isinstance(new_entry, CatalogQueue) and new_entry.queue_id == host.queue.queue_id:
+                host.queue = new_entry
                 host.wake()
             else:
-                host.end(unknown_queue_error(old.vhost, old.name))
-        if isinstance(new, DeletedQueueStorage) or (isinstance(new, CatalogQueue) and not new.node):
-            self._stored_entries[new.stored_name] = new
-            self._schedule_check(new.stored_name, at_once=True)
+                host.end(unknown_queue_error(old_entry.vhost, old_entry.name))
+        if isinstance(new_entry, DeletedQueueStorage) or (
+            isinstance(new_entry, CatalogQueue) and not new_entry.node
+        ):
+            self._stored_entries[new_entry.stored_name] = new_entry
+            self._schedule_check(new_entry.stored_name, at_once=True)
 
     def _schedule_check(self, name: str, *, at_once: bool = False) -> None:
         """Have `run` check whether this node must start a queue's host, or delete the queue's storage."""
@@ -220,8 +226,8 @@ class QueueHosts:
 
     def _wake_hosts_of_new_topics(self) -> None:
         """Wake the hosts of empty queues whose topics now exist, for example after a restore."""
-        changed = self._storage.changed_topics()
-        for name in self.running if changed is None else changed:
+        changed_topics = self._storage.changed_topics()
+        for name in self.running if changed_topics is None else changed_topics:
             if (host := self.running.get(name)) and host.needs_store:
                 host.wake()
 
@@ -277,8 +283,8 @@ class LinkDispatcher:
                 self._links[link] = self._hosts.host_for_link(request.attach), attachment
             except StreamlogError as error:
                 self._send(pb.CarryResponse(link=link, error=to_proto(error)))
-        if found := self._links.get(link) if action else self._links.pop(link, None):
-            host, attachment = found
+        if host_and_attachment := self._links.get(link) if action else self._links.pop(link, None):
+            host, attachment = host_and_attachment
             host.handle_request(attachment, request)
 
     def close(self) -> None:

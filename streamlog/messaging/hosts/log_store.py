@@ -129,23 +129,23 @@ class NativeQueueStore(MessageStore):
             request.sequence = batch.sequence
             self._transactional_appends += 1
         try:
-            stored = await self._topic_access.send_append(self._own_partition, request)
+            append_result = await self._topic_access.send_append(self._own_partition, request)
         finally:
             if batch.transactional_id:
                 self._transactional_appends += 1
-        self._worker.on_appended(self._own_partition, stored.end)
+        self._worker.on_appended(self._own_partition, append_result.end)
         if batch.transactional_id:
             return len(records)
-        return stored.record_count or len(records)
+        return append_result.record_count or len(records)
 
     async def wait_for_transactions(self) -> bool:
-        if self._own_partition is None or not (seen := self._transactional_appends):
+        if self._own_partition is None or not (seen_append_count := self._transactional_appends):
             return True
         bounds = await self._topic_access.bounds(self._own_partition)
         if bounds.HasField("held_at") and bounds.held_at < bounds.end:
             return False
         await self._queue.catch_up()  # This passes over the aborted records.
-        self._transactional_appends -= seen
+        self._transactional_appends -= seen_append_count
         return True
 
     async def take(self, count: int) -> list[TakenMessage]:
@@ -165,68 +165,82 @@ class NativeQueueStore(MessageStore):
 
         The deliveries are committed before the call returns, so that delivery counts are exact.
         """
-        taken = self._to_taken_messages(await self._worker.lease_by_id(ids))
-        return [each._replace(redelivered=each.deliveries > 1) for each in taken]
+        taken_messages = self._to_taken_messages(await self._worker.lease_by_id(ids))
+        return [message._replace(redelivered=message.deliveries > 1) for message in taken_messages]
 
     def _to_taken_messages(self, runs: Sequence[DeliveredRun]) -> list[TakenMessage]:
         self._bytes_taken_since_trim += sum(
             [len(run.records) * run.records[0].ByteSize() for run in runs]
         )
-        taken = [each for run in runs for each in _messages_of_run(run)]
+        taken_messages = [message for run in runs for message in _messages_of_run(run)]
         return [
-            self._with_true_redelivered_flag(each) if each.redelivered else each for each in taken
+            self._with_true_redelivered_flag(message) if message.redelivered else message
+            for message in taken_messages
         ]
 
-    def _with_true_redelivered_flag(self, taken: TakenMessage) -> TakenMessage:
+    def _with_true_redelivered_flag(self, taken_message: TakenMessage) -> TakenMessage:
         """Clear the redelivered flag of a message that has never reached a client."""
-        was_unseen = (message := message_key_of(taken.receipt)) in self._undelivered_messages
-        self._undelivered_messages.discard(message)
-        if was_unseen and taken.deliveries == 1:
-            return taken._replace(redelivered=False)
-        self._redelivered_receipts.add(taken.receipt)
-        return taken
+        was_unseen = (
+            message_key := message_key_of(taken_message.receipt)
+        ) in self._undelivered_messages
+        self._undelivered_messages.discard(message_key)
+        if was_unseen and taken_message.deliveries == 1:
+            return taken_message._replace(redelivered=False)
+        self._redelivered_receipts.add(taken_message.receipt)
+        return taken_message
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
-        return [each for _, each in enumerate_records(await self._worker.peek(count))]
+        return [
+            record_and_time
+            for _, record_and_time in enumerate_records(await self._worker.peek(count))
+        ]
 
-    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
-        found = list[Browsed]()
-        room = RECEIVE_BYTES_MAX
-        number = 0
+    async def browse(self, first_sequence_number: int, count: int) -> tuple[list[Browsed], int]:
+        browsed_messages = list[Browsed]()
+        remaining_bytes = RECEIVE_BYTES_MAX
+        sequence_number = 0
         messages = (
-            self._worker.list_unfinished(self._own_partition, first - 1, count)
+            self._worker.list_unfinished(self._own_partition, first_sequence_number - 1, count)
             if self._own_partition
             else []
         )
         for message, delivery, cursor in messages:  # Unread records may have any size.
-            number = message.offset + 1
+            sequence_number = message.offset + 1
             is_taken = delivery.phase == LEASED
-            for _, (record, at_ms) in enumerate_records(
+            for _, (record, enqueued_at_ms) in enumerate_records(
                 (await self._topic_access.read_records([message]))[0]
             ):
-                room -= record.ByteSize()
+                remaining_bytes -= record.ByteSize()
                 if not cursor or message.offset >= cursor[priority_of(record)]:
-                    shown = Browsed(record=record, sequence_number=number, enqueued_at_ms=at_ms)
-                    shown.failures = (
+                    browsed_message = Browsed(
+                        record=record,
+                        sequence_number=sequence_number,
+                        enqueued_at_ms=enqueued_at_ms,
+                    )
+                    browsed_message.failures = (
                         max(0, delivery.attempts - 1) if is_taken else delivery.attempts
                     )
-                    shown.is_taken = is_taken
-                    found.append(shown)
-            if room <= 0:
+                    browsed_message.is_taken = is_taken
+                    browsed_messages.append(browsed_message)
+            if remaining_bytes <= 0:
                 break
-        return found, number + 1 if room <= 0 or len(messages) == count else 0
+        return browsed_messages, sequence_number + 1 if remaining_bytes <= 0 or len(
+            messages
+        ) == count else 0
 
     def is_taken(self, receipt: bytes) -> bool:
         return self._worker.lease_of(receipt) is not None
 
     async def get_taken(self, receipt: bytes) -> TakenMessage | None:
-        found = await self._worker.read_leased(receipt)
-        return found and next(iter(_messages_of_run(found)))
+        leased_run = await self._worker.read_leased(receipt)
+        return leased_run and next(iter(_messages_of_run(leased_run)))
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
         if how == DISPOSITION_RELEASE and self._own_partition is not None:
             self._undelivered_messages.update(
-                message_key_of(each) for each in receipts if each not in self._redelivered_receipts
+                message_key_of(receipt)
+                for receipt in receipts
+                if receipt not in self._redelivered_receipts
             )
         if self._redelivered_receipts:
             self._redelivered_receipts.difference_update(receipts)
@@ -237,8 +251,8 @@ class NativeQueueStore(MessageStore):
         self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool
     ) -> None:
         self._redelivered_receipts.difference_update(receipts)
-        how = DISPOSITION_NACK if has_failed else DISPOSITION_RELEASE
-        self._worker.settle(receipts, how, delay_ms)
+        disposition = DISPOSITION_NACK if has_failed else DISPOSITION_RELEASE
+        self._worker.settle(receipts, disposition, delay_ms)
 
     def purge(self) -> None:
         self._undelivered_messages.clear()
@@ -247,17 +261,17 @@ class NativeQueueStore(MessageStore):
         self._schedule_trim()
 
     async def ready_bytes(self) -> int:
-        total = 0
+        total_bytes = 0
         for row, cursor in self._worker.waiting_message_ranges():
-            for first in range(0, row.length, SCAN_RECORDS):
-                part = row.subrange(first, min(SCAN_RECORDS, row.length - first))
+            for chunk_start in range(0, row.length, SCAN_RECORDS):
+                chunk_range = row.subrange(chunk_start, min(SCAN_RECORDS, row.length - chunk_start))
                 for index, (record, _) in enumerate_records(
-                    (await self._topic_access.read_records([part]))[0]
+                    (await self._topic_access.read_records([chunk_range]))[0]
                 ):
-                    if not cursor or part.offset + index >= cursor[priority_of(record)]:
-                        total += len(record.value)
+                    if not cursor or chunk_range.offset + index >= cursor[priority_of(record)]:
+                        total_bytes += len(record.value)
                 await asyncio.sleep(0)
-        return total
+        return total_bytes
 
     def close(self) -> None:
         self._worker.close()
@@ -293,7 +307,7 @@ class NativeQueueStore(MessageStore):
             await asyncio.sleep(
                 TRIM_INTERVAL_S
             )  # The node of that transaction may never settle again.
-        while (before := self._worker.first_unfinished(partition)) > self._trimmed_to_offset:
+        while (trim_offset := self._worker.first_unfinished(partition)) > self._trimmed_to_offset:
             if not self._trim_limiter.try_acquire(self._bytes_taken_since_trim):
                 await asyncio.sleep(TRIM_INTERVAL_S)
                 continue
@@ -302,8 +316,8 @@ class NativeQueueStore(MessageStore):
                 await (
                     self._worker.commits.wait_for_commit()
                 )  # The next coordinator must not miss them.
-                await self._topic_access.trim(partition, before)
-                self._trimmed_to_offset = before
+                await self._topic_access.trim(partition, trim_offset)
+                self._trimmed_to_offset = trim_offset
             await asyncio.sleep(TRIM_INTERVAL_S)
         self._is_trim_due = False
 

@@ -63,72 +63,85 @@ class MemoryStore(MessageStore):
     async def append(self, records: Sequence[Record], batch: Publish) -> int:
         producer_id = batch.producer_id
         epoch = batch.epoch
-        last_epoch, count = self._last_batches.get(producer_id, (0, 0))
+        last_epoch, last_record_count = self._last_batches.get(producer_id, (0, 0))
         if epoch <= last_epoch or not records:
-            return count if epoch == last_epoch else len(records)
-        encoded = [each.SerializeToString() for each in records]
-        size = sum(map(len, encoded)) + OVERHEAD_BYTES * len(encoded)
-        if self.size_bytes + size > QUEUE_BYTES_MAX or not self._memory.may_take(self._owner, size):
+            return last_record_count if epoch == last_epoch else len(records)
+        encoded_records = [record.SerializeToString() for record in records]
+        size_bytes = sum(map(len, encoded_records)) + OVERHEAD_BYTES * len(encoded_records)
+        if self.size_bytes + size_bytes > QUEUE_BYTES_MAX or not self._memory.may_take(
+            self._owner, size_bytes
+        ):
             raise StreamlogError(
                 Reason.QUEUE_FULL,
                 f"a transient queue holds at most {QUEUE_BYTES_MAX >> 20} MiB, and those of one node"
                 f" hold {NODE_BYTES_MAX >> 20} MiB together",
             )
-        self._add_size_bytes(size)
+        self._add_size_bytes(size_bytes)
         self._last_batches.pop(producer_id, None)
         self._last_batches[producer_id] = epoch, len(records)
         if len(self._last_batches) > PRODUCERS_MAX:
             del self._last_batches[next(iter(self._last_batches))]
-        for record, data in zip(records, encoded, strict=True):
+        for record, encoded_record in zip(records, encoded_records, strict=True):
             priority = 0
             if self._max_priority:
                 priority = Envelope.from_record(record).properties.get("priority", 0)
             self._last_id += 1
-            self._ready.add(_Message(-min(priority, self._max_priority), self._last_id, data))
+            self._ready.add(
+                _Message(-min(priority, self._max_priority), self._last_id, encoded_record)
+            )
         return len(records)
 
     async def take(self, count: int) -> list[TakenMessage]:
-        taken = []
-        for each in self._next_ready(count):
+        taken_messages = []
+        for message in self._next_ready(count):
             del self._ready[0]
-            self._taken[each.id] = each
-            taken.append(_to_taken_message(each))
-        return taken
+            self._taken[message.id] = message
+            taken_messages.append(_to_taken_message(message))
+        return taken_messages
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         return [
-            (each.record, each.stored_at_ms)
-            for each in map(_to_taken_message, self._next_ready(count))
+            (message.record, message.stored_at_ms)
+            for message in map(_to_taken_message, self._next_ready(count))
         ]
 
     def _next_ready(self, count: int) -> list[_Message]:
-        found = []
-        room = RECEIVE_BYTES_MAX
-        for each in islice(self._ready, count):
-            found.append(each)
-            if (room := room - len(each.data)) <= 0:
+        messages = []
+        remaining_bytes = RECEIVE_BYTES_MAX
+        for message in islice(self._ready, count):
+            messages.append(message)
+            if (remaining_bytes := remaining_bytes - len(message.data)) <= 0:
                 break
-        return found
+        return messages
 
-    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
-        ready = (
+    async def browse(self, first_sequence_number: int, count: int) -> tuple[list[Browsed], int]:
+        ready_messages = (
             self._ready
             if self._max_priority
-            else islice(self._ready.irange(_Message(0, first, b"")), count)
+            else islice(self._ready.irange(_Message(0, first_sequence_number, b"")), count)
         )
-        later = (each for each in chain(self._taken.values(), ready) if each.id >= first)
-        found = list[Browsed]()
-        room = RECEIVE_BYTES_MAX
-        for each in nsmallest(count, later, attrgetter("id")):
-            taken = _to_taken_message(each)
-            shown = Browsed(
-                record=taken.record, sequence_number=each.id, enqueued_at_ms=taken.stored_at_ms
+        candidates = (
+            message
+            for message in chain(self._taken.values(), ready_messages)
+            if message.id >= first_sequence_number
+        )
+        browsed_messages = list[Browsed]()
+        remaining_bytes = RECEIVE_BYTES_MAX
+        for message in nsmallest(count, candidates, attrgetter("id")):
+            taken_message = _to_taken_message(message)
+            browsed_message = Browsed(
+                record=taken_message.record,
+                sequence_number=message.id,
+                enqueued_at_ms=taken_message.stored_at_ms,
             )
-            shown.failures, shown.is_taken = each.deliveries, each.id in self._taken
-            found.append(shown)
-            if (room := room - len(each.data)) <= 0:
+            browsed_message.failures, browsed_message.is_taken = (
+                message.deliveries,
+                message.id in self._taken,
+            )
+            browsed_messages.append(browsed_message)
+            if (remaining_bytes := remaining_bytes - len(message.data)) <= 0:
                 break
-        return found, found[-1].sequence_number + 1 if found else 0
+        return browsed_messages, browsed_messages[-1].sequence_number + 1 if browsed_messages else 0
 
     def is_taken(self, receipt: bytes) -> bool:
         _, id_, takes = _RECEIPT.unpack(receipt)
@@ -140,27 +153,33 @@ class MemoryStore(MessageStore):
 
     def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
         is_ack = how == pb.DISPOSITION_ACK
-        gone = []
-        for rank, id_, takes in map(_RECEIPT.unpack, receipts):
-            if (each := self._taken.get(id_)) and (is_ack or each.requeue_count == takes):
-                del self._taken[id_]
+        removed_messages = []
+        for rank, message_id, requeue_count in map(_RECEIPT.unpack, receipts):
+            if (message := self._taken.get(message_id)) and (
+                is_ack or message.requeue_count == requeue_count
+            ):
+                del self._taken[message_id]
                 if is_ack or how == pb.DISPOSITION_REJECT:
-                    gone.append(each)
+                    removed_messages.append(message)
                 else:
-                    deliveries = each.deliveries + (1 if how == pb.DISPOSITION_NACK else 0)
-                    self._ready.add(each._replace(deliveries=deliveries, requeue_count=takes + 1))
+                    deliveries = message.deliveries + (1 if how == pb.DISPOSITION_NACK else 0)
+                    self._ready.add(
+                        message._replace(deliveries=deliveries, requeue_count=requeue_count + 1)
+                    )
             elif is_ack:  # The message may have returned when its link broke.
-                at = self._ready.bisect_left(_Message(rank, id_, b""))
-                if at < len(self._ready) and self._ready[at].id == id_:
-                    gone.append(self._ready.pop(at))
-        self._add_size_bytes(-sum([len(each.data) + OVERHEAD_BYTES for each in gone]))
+                ready_index = self._ready.bisect_left(_Message(rank, message_id, b""))
+                if ready_index < len(self._ready) and self._ready[ready_index].id == message_id:
+                    removed_messages.append(self._ready.pop(ready_index))
+        self._add_size_bytes(
+            -sum([len(message.data) + OVERHEAD_BYTES for message in removed_messages])
+        )
 
     def purge(self) -> None:
-        self._add_size_bytes(-sum([len(each.data) + OVERHEAD_BYTES for each in self._ready]))
+        self._add_size_bytes(-sum([len(message.data) + OVERHEAD_BYTES for message in self._ready]))
         self._ready.clear()
 
     async def ready_bytes(self) -> int:
-        return sum(len(Record.FromString(each.data).value) for each in self._ready)
+        return sum(len(Record.FromString(message.data).value) for message in self._ready)
 
     def close(self) -> None:
         self._add_size_bytes(-self.size_bytes)

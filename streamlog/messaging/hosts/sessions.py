@@ -46,8 +46,10 @@ class _SessionLock(NamedTuple):
 
 def lock_lost_error() -> StreamlogError:
     """Return the SESSION_TAKEN_OVER error for a receiver whose lock on a message session has ended."""
-    why = "the session's lock has ended; accept the session again, and renew its lock in time"
-    return StreamlogError(Reason.SESSION_TAKEN_OVER, why)
+    error_message = (
+        "the session's lock has ended; accept the session again, and renew its lock in time"
+    )
+    return StreamlogError(Reason.SESSION_TAKEN_OVER, error_message)
 
 
 class MessageSessions:
@@ -113,17 +115,19 @@ class MessageSessions:
             response = self._extend_lock(token, lock.session)
         answer(response)
 
-    def release(self, token: int, how: native.Disposition = native.DISPOSITION_RELEASE) -> None:
+    def release(
+        self, token: int, disposition: native.Disposition = native.DISPOSITION_RELEASE
+    ) -> None:
         """Release the session lock with this token, or cancel the request that is waiting for one.
 
-        `how` is the disposition of the session's unsettled messages.
+        `disposition` is the disposition of the session's unsettled messages.
         """
-        if waiting := self._waiting_accepts.pop(token, None):
-            _, answer = waiting
+        if waiting_accept := self._waiting_accepts.pop(token, None):
+            _, answer = waiting_accept
             answer(pb.CarryResponse(error=to_proto(lock_lost_error())))
         if lock := self._locks.pop(token, None):
             self._index.set_lock(lock.session, 0)
-            self._released_sessions.setdefault(lock.session, how)
+            self._released_sessions.setdefault(lock.session, disposition)
 
     def detach(self, attachment: LinkAttachment) -> None:
         """Forget the requests of a broken link that are waiting to lock a session.
@@ -138,8 +142,8 @@ class MessageSessions:
 
     def _grant_lock(self, token: int, session: str) -> pb.CarryResponse:
         if session in self._index.stored.locks:
-            why = f"the session {session!r} is locked by another receiver"
-            raise StreamlogError(Reason.RESOURCE_RESERVED, why)
+            error_message = f"the session {session!r} is locked by another receiver"
+            raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
         self._index.set_lock(session, token)
         return self._extend_lock(token, session)
 
@@ -166,21 +170,26 @@ class MessageSessions:
         return min(await self._deliver(consumers), self._next_lock_expiry_ms())
 
     def _next_lock_expiry_ms(self) -> float:
-        return next((each.end_ms for each in self._locks.values()), inf)
+        return next((lock.end_ms for lock in self._locks.values()), inf)
 
     async def _requeue_released_messages(self) -> None:
-        for session, how in list(self._released_sessions.items()):
+        for session, disposition in list(self._released_sessions.items()):
             if receipts := self._index.leased_receipts(session):
-                leaving = {receipt for receipt, _ in self._backlog.to_forward}
-                await self._backlog.settle([r for r in receipts if r not in leaving], how)
+                forwarding_receipts = {receipt for receipt, _ in self._backlog.to_forward}
+                await self._backlog.settle(
+                    [receipt for receipt in receipts if receipt not in forwarding_receipts],
+                    disposition,
+                )
             del self._released_sessions[session]
 
     async def _reject_sessionless(self) -> None:
         """Dead-letter the messages without a session id, if the queue has a dead-letter exchange."""
         if self._options.dead_letter_exchange is None:
             return
-        while taken := await self._take(self._index.next_ready_ids(NO_SESSION, STEP_MESSAGES)):
-            receipts = [each.receipt for each in taken]
+        while taken_messages := await self._take(
+            self._index.next_ready_ids(NO_SESSION, STEP_MESSAGES)
+        ):
+            receipts = [message.receipt for message in taken_messages]
             self._backlog.confirmed_settlements.set_dead_letter_headers(
                 receipts, {"DeadLetterReason": "Session ID is null"}
             )
@@ -189,20 +198,22 @@ class MessageSessions:
     async def _deliver(self, consumers: HostedConsumers) -> float:
         """Deliver the next messages of each locked session to its holder, with one commit for all."""
         holders: dict[str, HostedConsumer] = {}
-        ids: list[int] = []
-        for each in consumers.next_in_turn(len(consumers.all)):
-            if lock := self._locks.get(each.session_token):
-                holders[lock.session] = each
-                ids += self._index.next_ready_ids(
-                    lock.session, min(each.credit, ROUND_MESSAGES_MAX - len(ids))
+        message_ids: list[int] = []
+        for consumer in consumers.next_in_turn(len(consumers.all)):
+            if lock := self._locks.get(consumer.session_token):
+                holders[lock.session] = consumer
+                message_ids += self._index.next_ready_ids(
+                    lock.session, min(consumer.credit, ROUND_MESSAGES_MAX - len(message_ids))
                 )
-        if not ids:
+        if not message_ids:
             return inf
-        assigned: dict[HostedConsumer, list[TakenMessage]] = {}
-        for taken in await self._take(ids):
-            assigned.setdefault(holders[session_of_group(group_id(taken.record))], []).append(taken)
+        messages_by_consumer: dict[HostedConsumer, list[TakenMessage]] = {}
+        for taken_message in await self._take(message_ids):
+            messages_by_consumer.setdefault(
+                holders[session_of_group(group_id(taken_message.record))], []
+            ).append(taken_message)
         if not self._store.has_ended:
-            consumers.deliver(assigned)
+            consumers.deliver(messages_by_consumer)
         return self._clock.monotonic_ms() + (RETRY_MS if self._store.is_paused else 0)
 
     async def _take(self, ids: list[int]) -> list[TakenMessage]:

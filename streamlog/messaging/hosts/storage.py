@@ -65,9 +65,11 @@ class QueueStorage:
 
     def leading_coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
         """Return this node's coordinator of a partition of `__queues`, or None unless it leads."""
-        placed = self._view.partition(*partition)
-        found = placed and self._coordinators.coordinator(placed.group_id)
-        return found if found and found.is_leading else None
+        partition_metadata = self._view.partition(*partition)
+        coordinator = partition_metadata and self._coordinators.coordinator(
+            partition_metadata.group_id
+        )
+        return coordinator if coordinator and coordinator.is_leading else None
 
     def is_coordinator_of(self, name: str) -> bool:
         """Return whether this node coordinates a native queue, or would if it existed."""
@@ -84,15 +86,17 @@ class QueueStorage:
         """
         topic = self._view.topic(queue.stored_name)
         if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE_PURPOSE):
-            why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
-            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
+            error_message = (
+                f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
+            )
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, error_message)
 
     def changed_topics(self) -> Iterable[str] | None:
         """Return the topics that have changed since the last call, or None if any may have."""
         changes = self._view.topic_changes
-        changed = changes.changed_since(self._seen_topic_change_count)
+        changed_names_by_id = changes.changed_since(self._seen_topic_change_count)
         self._seen_topic_change_count = changes.change_count
-        return None if changed is None else changed.values()
+        return None if changed_names_by_id is None else changed_names_by_id.values()
 
     async def open_store(
         self, queue: CatalogQueue, wake: Callable[[], None], *, may_defer: bool
@@ -103,31 +107,39 @@ class QueueStorage:
         """
         name = queue.native_name
         needs_log = queue.forward_to or queue_options(queue.arguments).requires_session
-        if may_defer and not needs_log and (empty := await self._open_empty_store(name, wake)):
-            return empty
-        native = await self._native_queue(name)
+        if (
+            may_defer
+            and not needs_log
+            and (empty_store := await self._open_empty_store(name, wake))
+        ):
+            return empty_store
+        native_queue = await self._native_queue(name)
         if not queue.queue_id:
-            if native is None:
+            if native_queue is None:
                 raise unknown_native_queue(name)
-            return NativeQueueStore(native, self._topic_access, self._trim_limiter, None, wake)
+            return NativeQueueStore(
+                native_queue, self._topic_access, self._trim_limiter, None, wake
+            )
         topic_name = queue.source_topic or name
         if (topic := self._view.topic(topic_name)) and topic.config.restore_in_progress:
             # Its messages could otherwise be forwarded before their bindings are back.
             raise leader_unavailable_error(
                 f"the topic {topic_name} is being restored from a backup"
             )
-        if not queue.source_topic and (native is None or self._view.topic(name) is None):
+        if not queue.source_topic and (native_queue is None or self._view.topic(name) is None):
             self.check_topic_available(queue)
             await self._create_topic(name, queue.owner)
-        if not (is_inherited := native is not None):
-            native = await self._native_queue(name, queue)
-        if native is None or (topic := self._view.topic(topic_name)) is None:
+        if not (is_inherited := native_queue is not None):
+            native_queue = await self._native_queue(name, queue)
+        if native_queue is None or (topic := self._view.topic(topic_name)) is None:
             raise leader_unavailable_error(f"the topic {topic_name} or its queue does not exist")
-        if native.topics != [topic_name]:
-            why = f"the native queue {name} must read the topic {topic_name} and no other"
-            raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
-        own = None if queue.source_topic else (topic.topic_id, 0)
-        store = NativeQueueStore(native, self._topic_access, self._trim_limiter, own, wake)
+        if native_queue.topics != [topic_name]:
+            error_message = f"the native queue {name} must read the topic {topic_name} and no other"
+            raise StreamlogError(Reason.DECLARATION_CONFLICT, error_message)
+        own_partition = None if queue.source_topic else (topic.topic_id, 0)
+        store = NativeQueueStore(
+            native_queue, self._topic_access, self._trim_limiter, own_partition, wake
+        )
         store.is_inherited = is_inherited
         return store
 
@@ -152,12 +164,14 @@ class QueueStorage:
             raise leader_unavailable_error(f"the coordinator of queue {name} is changing")
         return coordinator
 
-    async def _native_queue(self, name: str, new: CatalogQueue | None = None) -> NativeQueue | None:
-        """Return a running native queue, after creating it if `new` is given."""
+    async def _native_queue(
+        self, name: str, queue_to_create: CatalogQueue | None = None
+    ) -> NativeQueue | None:
+        """Return a running native queue, after creating it if `queue_to_create` is given."""
         coordinator = await self._coordinator_of(name)
         try:
-            if new is not None:
-                await coordinator.create(_create_queue_request(new), Owner())
+            if queue_to_create is not None:
+                await coordinator.create(_create_queue_request(queue_to_create), Owner())
                 await asyncio.sleep(0)  # The queue's task starts.
             return await coordinator.running_queue(name)
         except (StreamlogError, ReplicationError) as failure:
@@ -167,25 +181,25 @@ class QueueStorage:
 
     async def _create_topic(self, name: str, user: str) -> None:
         """Create a queue's topic, preferably on its coordinator's nodes, which saves two network hops."""
-        beside = self._view.partition(*await self.coordinator_partition(name))
-        nodes = beside.node_ids if beside else ()
+        coordinator_partition = self._view.partition(*await self.coordinator_partition(name))
+        nodes = coordinator_partition.node_ids if coordinator_partition else ()
         settings = self._view.settings_for_purpose(QUEUE_PURPOSE)
-        fits = len(nodes) == self._cluster.operations.default_replication_factor
-        preferred = [Assignment(name, 0, nodes)] if fits else []
-        for assigned in (preferred, []):
+        has_matching_node_count = len(nodes) == self._cluster.operations.default_replication_factor
+        preferred_assignments = [Assignment(name, 0, nodes)] if has_matching_node_count else []
+        for assignments in (preferred_assignments, []):
             try:
                 await self._cluster.create_topic(
-                    name, partition_count=1, overrides=settings, assigned=assigned, user=user
+                    name, partition_count=1, overrides=settings, assigned=assignments, user=user
                 )
                 break
             except StreamlogError as error:
                 if error.reason is Reason.TOPIC_EXISTS:
                     break
-                if error.reason is Reason.INVALID_REPLICATION_FACTOR and not assigned:
+                if error.reason is Reason.INVALID_REPLICATION_FACTOR and not assignments:
                     raise leader_unavailable_error(
                         f"{name} cannot be created yet: {error.message}"
                     ) from None
-                if is_temporary_error(error) or not assigned:
+                if is_temporary_error(error) or not assignments:
                     raise
         with suppress(StreamlogError):
             await self._cluster.wait_for_topic(name, NEW_TOPIC_TIMEOUT_MS)
@@ -197,14 +211,14 @@ class QueueStorage:
         """
         name = leftover.stored_name
         mirror = self._mirror
-        native = await self._native_queue(name)
+        native_queue = await self._native_queue(name)
         topic = self._view.topic(name)
         # If the entry still exists after this, neither belongs to a later queue of the same name.
         await mirror.execute(catalog_pb2.ACTION_UNSPECIFIED)
         if mirror.topology.entries.get(entry_key(leftover)) != leftover:
             return
-        if native is not None:
-            await native.delete(pb.DeleteQueueRequest())
+        if native_queue is not None:
+            await native_queue.delete(pb.DeleteQueueRequest())
         if leftover.has_topic and topic is not None:
             await self._cluster.delete_topic(name, topic_id=topic.topic_id)
         elif leftover.has_topic:

@@ -89,8 +89,8 @@ class MessageStore:
         """Return up to `count` of the next records, each with its time of arrival."""
         return []
 
-    async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
-        """Read up to `count` messages and about 1 MiB without taking them, from sequence number `first`.
+    async def browse(self, first_sequence_number: int, count: int) -> tuple[list[Browsed], int]:
+        """Read up to `count` messages and about 1 MiB without taking them, from `first_sequence_number`.
 
         Delivered but unsettled messages are included. Also return the sequence number at which to
         continue, or 0 if there are no more messages.

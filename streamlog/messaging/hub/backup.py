@@ -59,71 +59,78 @@ _Mailboxes = dict[int, _SavedMailbox]
 # Saving.
 
 
-def backup_pieces(stored: CatalogState) -> Iterator[SavedPiece | None]:
+def backup_pieces(stored_state: CatalogState) -> Iterator[SavedPiece | None]:
     """Yield a hub's persistent sessions and their messages, and its retained messages, for a backup.
 
     None is yielded after each small step of work, so that the caller can let the event loop run.
     """
     roots: dict[str | None, dict[int, bytes]] = defaultdict(dict)
     children: dict[int, list[bytes]] = defaultdict(list)
-    for bucket in stored.rows:
-        for number, data in bucket.items():
-            row = Row.FromString(data)
+    for bucket in stored_state.rows:
+        for row_number, encoded_row in bucket.items():
+            row = Row.FromString(encoded_row)
             if parent := row.subscription.session or row.copy.message or row.retained.message:
-                children[parent].append(data)
+                children[parent].append(encoded_row)
             else:
-                roots[row.WhichOneof("kind")][number] = data
+                roots[row.WhichOneof("kind")][row_number] = encoded_row
             yield None
     mailboxes: _Mailboxes = {}
     hub = max(
-        [Row.FromString(each).spread.hub for each in roots["spread"].values()], default=CENTRAL_HUB
+        [Row.FromString(encoded_row).spread.hub for encoded_row in roots["spread"].values()],
+        default=CENTRAL_HUB,
     )
-    for number, data in roots["group"].items():
-        group = Row.FromString(data).group
-        mailboxes[number] = _SavedMailbox((group.vhost, group.pattern, group.name), is_shared=True)
+    for row_number, encoded_row in roots["group"].items():
+        group = Row.FromString(encoded_row).group
+        mailboxes[row_number] = _SavedMailbox(
+            (group.vhost, group.pattern, group.name), is_shared=True
+        )
         yield None
-    for number, data in roots["session"].items():
-        if (session := Row.FromString(data).session).expiry_s:
+    for row_number, encoded_row in roots["session"].items():
+        if (session := Row.FromString(encoded_row).session).expiry_s:
             if hub or not session.guest_key:
-                mailboxes[number] = _SavedMailbox(_session_name(session), is_shared=False)
-            kept = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
+                mailboxes[row_number] = _SavedMailbox(_session_name(session), is_shared=False)
+            saved_fields = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
             yield SavedPiece(
                 hub=hub,
-                session={name: getattr(session, name) for name in kept},
-                subscriptions=[Row.FromString(each).subscription for each in children[number]],
+                session={name: getattr(session, name) for name in saved_fields},
+                subscriptions=[
+                    Row.FromString(encoded_row).subscription for encoded_row in children[row_number]
+                ],
             )
         yield None
-    for number in sorted([*roots["message"], *roots["chunk"]]):
-        if number in roots["chunk"]:
-            chunk = Row.FromString(roots["chunk"][number]).chunk
-            if to := mailboxes.get(chunk.mailbox):
-                copy = SavedCopy(mailbox=to.name, is_shared=to.is_shared, qos=1)
-                yield SavedPiece(chunk=chunk, number=number, copies=[copy], hub=hub)
+    for row_number in sorted([*roots["message"], *roots["chunk"]]):
+        if row_number in roots["chunk"]:
+            chunk = Row.FromString(roots["chunk"][row_number]).chunk
+            if mailbox := mailboxes.get(chunk.mailbox):
+                copy = SavedCopy(mailbox=mailbox.name, is_shared=mailbox.is_shared, qos=1)
+                yield SavedPiece(chunk=chunk, number=row_number, copies=[copy], hub=hub)
             continue
-        piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
-        yield from _backup_pieces_of_message(piece, children[number], mailboxes)
+        message_piece = SavedPiece(
+            message=Row.FromString(roots["message"][row_number]).message, number=row_number
+        )
+        yield from _backup_pieces_of_message(message_piece, children[row_number], mailboxes)
 
 
 def _backup_pieces_of_message(
-    piece: SavedPiece, holders: list[bytes], mailboxes: _Mailboxes
+    message_piece: SavedPiece, holders: list[bytes], mailboxes: _Mailboxes
 ) -> Iterator[SavedPiece | None]:
     for row in map(Row.FromString, holders):
-        if len(piece.copies) == COPIES_PER_PIECE:
-            yield piece
-            piece = SavedPiece(message=piece.message, number=piece.number)
+        if len(message_piece.copies) == COPIES_PER_PIECE:
+            yield message_piece
+            message_piece = SavedPiece(message=message_piece.message, number=message_piece.number)
         # A message that a guest or a session without persistence has taken from a group returns there.
         copy = row.copy
-        to = mailboxes.get(copy.mailbox) or mailboxes.get(copy.origin)
+        mailbox = mailboxes.get(copy.mailbox) or mailboxes.get(copy.origin)
         if row.HasField("retained"):
-            piece.retained.CopyFrom(row.retained)
-        elif to and not copy.is_released:
-            saved = piece.copies.add(
-                mailbox=to.name, is_shared=to.is_shared, identifiers=copy.identifiers
+            message_piece.retained.CopyFrom(row.retained)
+        elif mailbox and not copy.is_released:
+            saved_copy = message_piece.copies.add(
+                mailbox=mailbox.name, is_shared=mailbox.is_shared, identifiers=copy.identifiers
             )
-            saved.qos = copy.qos
-            saved.retain = copy.retain
+            saved_copy.qos = copy.qos
+            saved_copy.retain = copy.retain
         yield None
-    yield piece if piece.copies or piece.HasField("retained") else None
+    yield message_piece if message_piece.copies or message_piece.HasField("retained") else None
 
 
 def _session_name(session: SessionRow) -> tuple[str, str, str]:
@@ -139,15 +146,23 @@ def merge_hub_backups(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
     A client's guest session, which holds its shared subscriptions at the central hub, is merged into
     its main session. A main session whose guest session is missing keeps its `guest_key`.
     """
-    sessions = [each for each in pieces if each.HasField("session")]
-    guests = {_session_name(e.session): e for e in sessions if e.session.guest_key and not e.hub}
-    sessions = [deepcopy(each) for each in sessions if each.hub or not each.session.guest_key]
-    for each in sessions:
-        guest = guests.get(_session_name(each.session))
-        if guest and guest.session.guest_key == each.session.guest_key:
-            each.subscriptions.extend(guest.subscriptions)
-            each.session.guest_key = 0
-    return [*sessions, *(each for each in pieces if not each.HasField("session"))]
+    session_pieces = [piece for piece in pieces if piece.HasField("session")]
+    guest_pieces = {
+        _session_name(session_piece.session): session_piece
+        for session_piece in session_pieces
+        if session_piece.session.guest_key and not session_piece.hub
+    }
+    session_pieces = [
+        deepcopy(session_piece)
+        for session_piece in session_pieces
+        if session_piece.hub or not session_piece.session.guest_key
+    ]
+    for session_piece in session_pieces:
+        guest_piece = guest_pieces.get(_session_name(session_piece.session))
+        if guest_piece and guest_piece.session.guest_key == session_piece.session.guest_key:
+            session_piece.subscriptions.extend(guest_piece.subscriptions)
+            session_piece.session.guest_key = 0
+    return [*session_pieces, *(piece for piece in pieces if not piece.HasField("session"))]
 
 
 def divide_among_hubs(
@@ -157,35 +172,47 @@ def divide_among_hubs(
 
     The central hub comes last in the result. Raises INVALID_REQUEST for invalid data.
     """
-    shares: dict[int, list[SavedPiece]] = defaultdict(list)
+    pieces_by_hub: dict[int, list[SavedPiece]] = defaultdict(list)
 
     def hub_for(copy: SavedCopy) -> int:
         return CENTRAL_HUB if copy.is_shared else directory.home_hub_of(*copy.mailbox)
 
-    for piece in pieces:
-        for part in (piece, *piece.backlog):
+    for backup_piece in pieces:
+        for part in (backup_piece, *backup_piece.backlog):
             _validate_backup_piece(part)
-        if piece.HasField("session"):
-            home = directory.home_hub_of(*_session_name(piece.session))
-            session = deepcopy(piece.session)
-            shared = [each for each in piece.subscriptions if home and each.group]
-            own = [each for each in piece.subscriptions if not (home and each.group)]
-            session.guest_key = RESTORED_GUEST_KEY if shared else 0
-            shares[home].append(SavedPiece(session=session, subscriptions=own))
-            if shared:
+        if backup_piece.HasField("session"):
+            home_hub = directory.home_hub_of(*_session_name(backup_piece.session))
+            session = deepcopy(backup_piece.session)
+            shared_subscriptions = [
+                subscription
+                for subscription in backup_piece.subscriptions
+                if home_hub and subscription.group
+            ]
+            home_subscriptions = [
+                subscription
+                for subscription in backup_piece.subscriptions
+                if not (home_hub and subscription.group)
+            ]
+            session.guest_key = RESTORED_GUEST_KEY if shared_subscriptions else 0
+            pieces_by_hub[home_hub].append(
+                SavedPiece(session=session, subscriptions=home_subscriptions)
+            )
+            if shared_subscriptions:
                 session.expiry_s = NEVER_EXPIRES
-                shares[CENTRAL_HUB].append(SavedPiece(session=session, subscriptions=shared))
+                pieces_by_hub[CENTRAL_HUB].append(
+                    SavedPiece(session=session, subscriptions=shared_subscriptions)
+                )
             continue
-        hubs = set(map(hub_for, piece.copies))
-        if piece.HasField("retained"):
+        hubs = set(map(hub_for, backup_piece.copies))
+        if backup_piece.HasField("retained"):
             hubs.add(CENTRAL_HUB)
         for hub in sorted(hubs):
-            shares[hub].append(share := deepcopy(piece))
-            del share.copies[:]
-            share.copies.extend(each for each in piece.copies if hub_for(each) == hub)
+            pieces_by_hub[hub].append(hub_piece := deepcopy(backup_piece))
+            del hub_piece.copies[:]
+            hub_piece.copies.extend(copy for copy in backup_piece.copies if hub_for(copy) == hub)
             if hub:
-                share.ClearField("retained")
-    return dict(sorted(shares.items(), reverse=True))
+                hub_piece.ClearField("retained")
+    return dict(sorted(pieces_by_hub.items(), reverse=True))
 
 
 async def restore_backup_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
@@ -193,39 +220,50 @@ async def restore_backup_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
 
     Also wait until every node routes messages to the restored subscriptions.
     """
-    for each in pieces:  # An older node has not checked them.
-        for part in (each, *each.backlog):
+    for piece in pieces:  # An older node has not checked them.
+        for part in (piece, *piece.backlog):
             _validate_backup_piece(part)
     await hub.spiller.apply_back_pressure()
     if refusal := await hub.run_in_round(_restore_all_pieces(hub.state, pieces), confirms=True):
         raise refusal
     routes = hub.state.subscriptions.routes
-    missing = {
-        (e.session.vhost, s.pattern): e.session.user for e in pieces for s in e.subscriptions
+    users_by_missing_route = {
+        (piece.session.vhost, subscription.pattern): piece.session.user
+        for piece in pieces
+        for subscription in piece.subscriptions
     }
 
     async def require_routes() -> None:
-        for route, user in list(missing.items()):
+        for route, user in list(users_by_missing_route.items()):
             routes.require(route, user)
-            del missing[route]
+            del users_by_missing_route[route]
 
     await retrying(require_routes)
 
 
-def _validate_backup_piece(piece: SavedPiece) -> None:
+def _validate_backup_piece(backup_piece: SavedPiece) -> None:
     """Raise INVALID_REQUEST if a backed-up session or message is malformed.
 
     The hub would otherwise fail while restoring it, which would stop the node.
     """
-    parse(Record, piece.message.record)
-    keys = {(pattern_of_filter(filter_of_pattern(e.pattern)), e.group) for e in piece.subscriptions}
+    parse(Record, backup_piece.message.record)
+    subscription_keys = {
+        (pattern_of_filter(filter_of_pattern(subscription.pattern)), subscription.group)
+        for subscription in backup_piece.subscriptions
+    }
     if (
-        sum(map(piece.HasField, ("session", "message", "chunk"))) != 1
-        or any(len(each.copies) != 1 for each in piece.backlog)
-        or len(keys) != len(piece.subscriptions)
-        or max([piece.retained.qos, *(each.qos for each in piece.subscriptions)]) > 2
-        or any(len(each.mailbox) != 3 or each.qos not in (1, 2) for each in piece.copies)
-        or max(piece.number, piece.message.expires_at_ms) >> 63
+        sum(map(backup_piece.HasField, ("session", "message", "chunk"))) != 1
+        or any(len(backlog_piece.copies) != 1 for backlog_piece in backup_piece.backlog)
+        or len(subscription_keys) != len(backup_piece.subscriptions)
+        or max(
+            [
+                backup_piece.retained.qos,
+                *(subscription.qos for subscription in backup_piece.subscriptions),
+            ]
+        )
+        > 2
+        or any(len(copy.mailbox) != 3 or copy.qos not in (1, 2) for copy in backup_piece.copies)
+        or max(backup_piece.number, backup_piece.message.expires_at_ms) >> 63
     ):
         raise StreamlogError(Reason.INVALID_REQUEST, "a saved MQTT session or message is invalid")
 
@@ -234,9 +272,9 @@ def _restore_all_pieces(
     state: HubState, pieces: Sequence[SavedPiece]
 ) -> HubWork[StreamlogError | None]:
     try:
-        for each in pieces:
-            yield from (_restore_session if each.HasField("session") else _restore_message)(
-                state, each
+        for backup_piece in pieces:
+            yield from (_restore_session if backup_piece.HasField("session") else _restore_message)(
+                state, backup_piece
             )
             yield
     except StreamlogError as refusal:
@@ -244,70 +282,105 @@ def _restore_all_pieces(
     return None
 
 
-def _restore_session(state: HubState, piece: SavedPiece) -> HubWork[None]:
-    saved = piece.session
+def _restore_session(state: HubState, session_piece: SavedPiece) -> HubWork[None]:
+    saved_session = session_piece.session
     subscriptions = state.subscriptions
-    vhost = saved.vhost
-    user = saved.user
+    vhost = saved_session.vhost
+    user = saved_session.user
 
     def add(row: HubSession | SharedSubscription | HubSubscription) -> None:
         state.rows.save(row)
         state.register_row(row)
 
-    if state.rows.hub or saved.guest_key:
+    if state.rows.hub or saved_session.guest_key:
         state.rows.mark_sessions_spread()
     elif state.rows.is_spread:
         raise leader_unavailable_error("the node has yet to hear that the sessions are spread")
-    for each in piece.subscriptions:
-        subscriptions.routes.to_declare.setdefault((vhost, each.pattern), user)
-    if state.find_session(saved):
+    for subscription in session_piece.subscriptions:
+        subscriptions.routes.to_declare.setdefault((vhost, subscription.pattern), user)
+    if state.find_session(saved_session):
         return
     if not (
         state.session_shares.may_take(user)
-        and subscriptions.shares.may_take(user, len(piece.subscriptions))
+        and subscriptions.shares.may_take(user, len(session_piece.subscriptions))
     ):
-        why = f"the cluster has no room for the saved MQTT session {saved.client_id!r}"
-        raise StreamlogError(Reason.HUB_FULL, why)
+        error_message = (
+            f"the cluster has no room for the saved MQTT session {saved_session.client_id!r}"
+        )
+        raise StreamlogError(Reason.HUB_FULL, error_message)
     session = HubSession(
-        vhost, user, restored_to=1, client_id=saved.client_id, guest_key=saved.guest_key
+        vhost,
+        user,
+        restored_to=1,
+        client_id=saved_session.client_id,
+        guest_key=saved_session.guest_key,
     )
-    session.roles = tuple(saved.roles)
-    session.expiry_s = saved.expiry_s
+    session.roles = tuple(saved_session.roles)
+    session.expiry_s = saved_session.expiry_s
     session.left_at_ms = state.rows.now_ms
     add(session)
-    for each in piece.subscriptions:
-        if each.group and (vhost, each.pattern, each.group) not in subscriptions.shared:
+    for subscription in session_piece.subscriptions:
+        if (
+            subscription.group
+            and (vhost, subscription.pattern, subscription.group) not in subscriptions.shared
+        ):
             add(
                 SharedSubscription(
-                    vhost, user, restored_to=1, name=each.group, pattern=each.pattern
+                    vhost,
+                    user,
+                    restored_to=1,
+                    name=subscription.group,
+                    pattern=subscription.pattern,
                 )
             )
-        options = each.qos, each.no_local, each.retain_as_published, each.identifier
-        add(HubSubscription(session, each.pattern, each.group, *options))
+        options = (
+            subscription.qos,
+            subscription.no_local,
+            subscription.retain_as_published,
+            subscription.identifier,
+        )
+        add(HubSubscription(session, subscription.pattern, subscription.group, *options))
         yield
 
 
-def _restore_message(state: HubState, piece: SavedPiece) -> HubWork[None]:
-    message = HubMessage(piece.message.record, piece.message.expires_at_ms)
-    saved = piece.retained
+def _restore_message(state: HubState, message_piece: SavedPiece) -> HubWork[None]:
+    message = HubMessage(message_piece.message.record, message_piece.message.expires_at_ms)
+    saved_retained = message_piece.retained
     if 0 < message.expires_at_ms <= state.rows.now_ms:
         return
-    if piece.HasField("retained") and state.retained.get(saved.vhost, saved.key) is None:
+    if (
+        message_piece.HasField("retained")
+        and state.retained.get(saved_retained.vhost, saved_retained.key) is None
+    ):
         state.retained.put(
-            HubRetainedMessage(saved.vhost, saved.key, saved.user, message, saved.qos)
+            HubRetainedMessage(
+                saved_retained.vhost,
+                saved_retained.key,
+                saved_retained.user,
+                message,
+                saved_retained.qos,
+            )
         )
-    for each in piece.copies:
-        if (to := _find_mailbox(state, each)) and 0 < to.restored_to <= piece.number:
+    for saved_copy in message_piece.copies:
+        if (
+            mailbox := _find_mailbox(state, saved_copy)
+        ) and 0 < mailbox.restored_to <= message_piece.number:
             copies = [
                 _restored_copy(
-                    to, HubMessage(e.message.record, e.message.expires_at_ms), e.copies[0]
+                    mailbox,
+                    HubMessage(backlog_piece.message.record, backlog_piece.message.expires_at_ms),
+                    backlog_piece.copies[0],
                 )
-                for e in piece.backlog
+                for backlog_piece in message_piece.backlog
             ]
-            copies = copies if piece.HasField("chunk") else [_restored_copy(to, message, each)]
+            copies = (
+                copies
+                if message_piece.HasField("chunk")
+                else [_restored_copy(mailbox, message, saved_copy)]
+            )
             state.mailboxes.check_room(copies[:1], may_drop=False)
-            to.restored_to = piece.number + 1
-            state.rows.save(to)
+            mailbox.restored_to = message_piece.number + 1
+            state.rows.save(mailbox)
             for copy in copies:
                 yield from state.mailboxes.store_and_send(copy)
                 yield
@@ -315,16 +388,18 @@ def _restore_message(state: HubState, piece: SavedPiece) -> HubWork[None]:
 
 
 def _restored_copy(
-    to: HubSession | SharedSubscription, message: HubMessage, saved: SavedCopy
+    mailbox: HubSession | SharedSubscription, message: HubMessage, saved_copy: SavedCopy
 ) -> MailboxCopy:
-    return MailboxCopy(to, message, saved.qos, saved.retain, tuple(saved.identifiers))
+    return MailboxCopy(
+        mailbox, message, saved_copy.qos, saved_copy.retain, tuple(saved_copy.identifiers)
+    )
 
 
 def _find_mailbox(state: HubState, copy: SavedCopy) -> HubSession | SharedSubscription | None:
-    found: HubSession | SharedSubscription | None
+    mailbox: HubSession | SharedSubscription | None
     if copy.is_shared:
-        found = state.subscriptions.shared.get(tuple(copy.mailbox))
+        mailbox = state.subscriptions.shared.get(tuple(copy.mailbox))
     else:
         vhost, user, client_id = copy.mailbox
-        found = state.by_vhost.get(vhost, {}).get((user, client_id))
-    return found
+        mailbox = state.by_vhost.get(vhost, {}).get((user, client_id))
+    return mailbox

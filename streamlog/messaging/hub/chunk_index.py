@@ -32,12 +32,17 @@ class ChunkEntry(NamedTuple):
 
 def encode_index(entries: Sequence[ChunkEntry]) -> bytes:
     """Serialize and compress the list of a chunk's deliveries, which must not be empty."""
-    *numbers, options = zip(*entries, strict=True)
-    copies, messages, offsets = ([b - a for a, b in pairwise((0, *each))] for each in numbers)
-    places = {each: place for place, each in enumerate(dict.fromkeys(options))}
-    index = ChunkIndex(copies=copies, messages=messages, offsets=offsets)
-    index.choices.extend(map(places.__getitem__, options))
-    for qos, retain, identifiers in places:
+    *number_columns, options = zip(*entries, strict=True)
+    copy_deltas, message_deltas, offset_deltas = (
+        [value - previous_value for previous_value, value in pairwise((0, *column))]
+        for column in number_columns
+    )
+    positions_by_option = {
+        option: position for position, option in enumerate(dict.fromkeys(options))
+    }
+    index = ChunkIndex(copies=copy_deltas, messages=message_deltas, offsets=offset_deltas)
+    index.choices.extend(map(positions_by_option.__getitem__, options))
+    for qos, retain, identifiers in positions_by_option:
         index.options.add(qos=qos, retain=retain, identifiers=identifiers)
     return zlib.compress(index.SerializeToString())
 
@@ -45,7 +50,7 @@ def encode_index(entries: Sequence[ChunkEntry]) -> bytes:
 def decode_index(data: bytes) -> list[ChunkEntry]:
     """Parse the result of `encode_index`."""
     index = ChunkIndex.FromString(zlib.decompress(data))
-    options = [(each.qos, each.retain, tuple(each.identifiers)) for each in index.options]
+    options = [(option.qos, option.retain, tuple(option.identifiers)) for option in index.options]
     columns = map(accumulate, (index.copies, index.messages, index.offsets))
     return list(map(ChunkEntry, *columns, map(options.__getitem__, index.choices)))
 

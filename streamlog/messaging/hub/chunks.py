@@ -68,43 +68,45 @@ class ChunkPacker:
     # From memory to the disk.
 
     def take_unwritten_messages(
-        self, remaining: deque[Mailbox]
+        self, remaining_mailboxes: deque[Mailbox]
     ) -> HubWork[tuple[list[Mailbox], list[HubMessage]]]:
-        """Take the next mailboxes off `remaining`, and find their messages that are not on disk yet.
+        """Take the next mailboxes off `remaining_mailboxes`, and find their messages that are not on disk yet.
 
         Return the mailboxes and those messages. The caller writes the messages, and then calls `pack`.
         """
-        taken = list[Mailbox]()
+        taken_mailboxes = list[Mailbox]()
         messages = dict[HubMessage, None]()
-        count = 0
+        copy_count = 0
         size_bytes = 0
-        while remaining:
-            taken.append(remaining.popleft())
-            for run in self._packable_runs(taken[-1]):
+        while remaining_mailboxes:
+            taken_mailboxes.append(remaining_mailboxes.popleft())
+            for run in self._packable_runs(taken_mailboxes[-1]):
                 for copy in run:
                     if (
                         message := copy.message
                     ).offset < self.first_usable_offset and message not in messages:
                         messages[message], size_bytes = None, size_bytes + len(message.record)
-                    if (count := count + 1) >= STEP_COPIES or size_bytes >= STEP_BYTES:
-                        remaining.append(taken[-1])
-                        return taken, list(messages)
+                    if (copy_count := copy_count + 1) >= STEP_COPIES or size_bytes >= STEP_BYTES:
+                        remaining_mailboxes.append(taken_mailboxes[-1])
+                        return taken_mailboxes, list(messages)
             yield
-        return taken, list(messages)
+        return taken_mailboxes, list(messages)
 
     def pack(self, mailboxes: Sequence[Mailbox]) -> HubWork[None]:
         """Replace waiting deliveries whose messages are on disk by chunks, which hold their offsets."""
         for mailbox in mailboxes:
             for run in self._packable_runs(mailbox):
-                written = list(
-                    takewhile(lambda each: each.message.offset >= self.first_usable_offset, run)
+                written_copies = list(
+                    takewhile(lambda copy: copy.message.offset >= self.first_usable_offset, run)
                 )
                 is_last = next(reversed(mailbox.waiting.values())) is run[-1]
                 # Copies between two chunks would not be found again.
-                for part in (
-                    _split_into_chunks(written) if is_last or len(written) == len(run) else ()
+                for chunk_copies in (
+                    _split_into_chunks(written_copies)
+                    if is_last or len(written_copies) == len(run)
+                    else ()
                 ):
-                    yield from self._pack_into_chunk(mailbox, part)
+                    yield from self._pack_into_chunk(mailbox, chunk_copies)
             yield
 
     def _packable_runs(self, mailbox: Mailbox) -> list[list[MailboxCopy]]:
@@ -119,19 +121,21 @@ class ChunkPacker:
         )
         if is_served and mailbox.size_bytes < 2 * CHUNK_BYTES_MAX:
             return []
-        last = cast(list[MailboxCopy], list(takewhile(_is_unsent, reversed(rows)))[::-1])
-        unsent = dropwhile(lambda each: isinstance(each, MailboxCopy) and each.packet_id, rows)
-        first = (
-            [] if is_served else takewhile(lambda e: _is_unsent(e) and e not in last[:1], unsent)
+        trailing_run = cast(list[MailboxCopy], list(takewhile(_is_unsent, reversed(rows)))[::-1])
+        unsent_rows = dropwhile(lambda row: isinstance(row, MailboxCopy) and row.packet_id, rows)
+        leading_run = (
+            []
+            if is_served
+            else takewhile(lambda row: _is_unsent(row) and row not in trailing_run[:1], unsent_rows)
         )
-        return [each for each in (cast(list[MailboxCopy], list(first)), last) if each]
+        return [run for run in (cast(list[MailboxCopy], list(leading_run)), trailing_run) if run]
 
     def _pack_into_chunk(self, mailbox: Mailbox, copies: list[MailboxCopy]) -> HubWork[None]:
         entries = list[ChunkEntry]()
         size_bytes = 0
         disk_bytes = 0
-        ends_ms = [each.message.expires_at_ms for each in copies]
-        earlier = self._small_chunks_before(copies)
+        expiry_times_ms = [copy.message.expires_at_ms for copy in copies]
+        earlier_chunks = self._small_chunks_before(copies)
         for copy in copies:
             message = copy.message
             options = (copy.qos, copy.retain, copy.identifiers)
@@ -141,15 +145,15 @@ class ChunkPacker:
                 0 if message.is_counted_on_disk else len(message.record) + RECORD_OVERHEAD_BYTES
             )
             message.is_counted_on_disk = True
-        for chunk in earlier:
+        for chunk in earlier_chunks:
             entries[:0] = decode_index(chunk.index)
             size_bytes = size_bytes + chunk.size_bytes
             disk_bytes = disk_bytes + chunk.disk_bytes
-            ends_ms.append(chunk.expires_at_ms)
-        for row in list[MailboxCopy | MailboxChunk]([*earlier, *copies]):
+            expiry_times_ms.append(chunk.expires_at_ms)
+        for row in list[MailboxCopy | MailboxChunk]([*earlier_chunks, *copies]):
             self._mailboxes.delete(row, keeps_place=row.number == entries[0].copy)
             yield
-        expires_at_ms = max(ends_ms) if all(ends_ms) else 0
+        expires_at_ms = max(expiry_times_ms) if all(expiry_times_ms) else 0
         self._add_chunk(mailbox, entries, size_bytes, disk_bytes, expires_at_ms)
 
     def _small_chunks_before(self, copies: list[MailboxCopy]) -> list[MailboxChunk]:
@@ -159,36 +163,36 @@ class ChunkPacker:
         so that a delivery is seldom encoded again.
         """
         rows = reversed(copies[0].mailbox.waiting.values())
-        found = list[MailboxChunk]()
-        count = len(copies)
-        size_bytes = sum([len(each.message.record) for each in copies])
-        for row in islice(rows, count - 1, None) if next(rows) is copies[-1] else ():
+        small_chunks = list[MailboxChunk]()
+        copy_count = len(copies)
+        size_bytes = sum([len(copy.message.record) for copy in copies])
+        for row in islice(rows, copy_count - 1, None) if next(rows) is copies[-1] else ():
             if (
                 not isinstance(row, MailboxChunk)
-                or row.count > count
+                or row.count > copy_count
                 or row in self._mailboxes.chunks_to_read
             ):
                 break
-            count = count + row.count
+            copy_count = copy_count + row.count
             size_bytes = size_bytes + row.size_bytes
-            if count > CHUNK_COPIES_MAX or size_bytes > CHUNK_BYTES_MAX:
+            if copy_count > CHUNK_COPIES_MAX or size_bytes > CHUNK_BYTES_MAX:
                 break
-            found.append(row)
-        return found
+            small_chunks.append(row)
+        return small_chunks
 
     def _add_chunk(
         self,
-        to: Mailbox,
+        mailbox: Mailbox,
         entries: list[ChunkEntry],
         size_bytes: int,
         disk_bytes: int,
         expires_at_ms: int,
     ) -> None:
-        first_offset = min([each.offset for each in entries])
+        first_offset = min([entry.offset for entry in entries])
         index = encode_index(entries)
-        facts = len(entries), size_bytes, disk_bytes, first_offset, expires_at_ms
+        chunk_fields = len(entries), size_bytes, disk_bytes, first_offset, expires_at_ms
         self._rows.save_with_number(
-            chunk := MailboxChunk(to, index, *facts, number=entries[0].copy)
+            chunk := MailboxChunk(mailbox, index, *chunk_fields, number=entries[0].copy)
         )
         self._mailboxes.register_row(chunk)
 
@@ -199,12 +203,12 @@ class ChunkPacker:
 
         Each chunk comes with the entries to read, which are only its first few if memory is scarce.
         """
-        found = dict[MailboxChunk, list[ChunkEntry]]()
-        count = 0
+        entries_by_chunk = dict[MailboxChunk, list[ChunkEntry]]()
+        entry_count = 0
         size_bytes = 0
-        wanted = self._mailboxes.chunks_to_read
+        requested_chunks = self._mailboxes.chunks_to_read
         memory = self._memory
-        for chunk in list(islice(wanted, STEP_COPIES // LOW_MEMORY_COPIES_MAX)):
+        for chunk in list(islice(requested_chunks, STEP_COPIES // LOW_MEMORY_COPIES_MAX)):
             if memory.used > memory.limit + CONNECTED_RESERVE_BYTES:
                 break
             if (
@@ -212,16 +216,16 @@ class ChunkPacker:
                 and isinstance(chunk.mailbox, HubSession)
                 and chunk.mailbox.in_flight
             ):
-                del wanted[chunk]  # The session's next acknowledgement requests it again.
+                del requested_chunks[chunk]  # The session's next acknowledgement requests it again.
                 continue
-            found[chunk] = decode_index(chunk.index)[
+            entries_by_chunk[chunk] = decode_index(chunk.index)[
                 : LOW_MEMORY_COPIES_MAX if self._is_memory_scarce else None
             ]
-            count += len(found[chunk])
-            size_bytes += chunk.size_bytes * len(found[chunk]) // chunk.count
-            if count >= STEP_COPIES or size_bytes >= STEP_BYTES:
+            entry_count += len(entries_by_chunk[chunk])
+            size_bytes += chunk.size_bytes * len(entries_by_chunk[chunk]) // chunk.count
+            if entry_count >= STEP_COPIES or size_bytes >= STEP_BYTES:
                 break
-        return found
+        return entries_by_chunk
 
     def unpack(
         self, chunks: Mapping[MailboxChunk, list[ChunkEntry]], records: Records
@@ -240,54 +244,54 @@ class ChunkPacker:
     ) -> HubWork[None]:
         mailbox = chunk.mailbox
         size_bytes = chunk.size_bytes
-        lost = 0
-        order = list(takewhile(chunk.number.__ne__, mailbox.waiting))
+        lost_count = 0
+        ordered_row_numbers = list(takewhile(chunk.number.__ne__, mailbox.waiting))
         self._mailboxes.delete(chunk)
         for entry in entries:
             if (message := self._message_of_entry(entry, records)) is None:
-                lost += 1
+                lost_count += 1
                 continue
             self._rows.save_with_number(
                 copy := MailboxCopy(mailbox, message, *entry.options, number=entry.copy)
             )
             self._mailboxes.register_row(copy)
-            order.append(copy.number)
+            ordered_row_numbers.append(copy.number)
             size_bytes -= len(message.record)
             yield
         if len(entries) < chunk.count:
-            rest = decode_index(chunk.index)[len(entries) :]
-            disk_bytes = chunk.disk_bytes * len(rest) // chunk.count
-            self._add_chunk(mailbox, rest, size_bytes, disk_bytes, chunk.expires_at_ms)
-            order.append(rest[0].copy)
-        for number in reversed(order):
+            remaining_entries = decode_index(chunk.index)[len(entries) :]
+            disk_bytes = chunk.disk_bytes * len(remaining_entries) // chunk.count
+            self._add_chunk(mailbox, remaining_entries, size_bytes, disk_bytes, chunk.expires_at_ms)
+            ordered_row_numbers.append(remaining_entries[0].copy)
+        for number in reversed(ordered_row_numbers):
             mailbox.waiting.move_to_end(number, last=False)
-        if lost:
-            self._mailboxes.count_dropped(mailbox, lost)
+        if lost_count:
+            self._mailboxes.count_dropped(mailbox, lost_count)
 
     def _message_of_entry(self, entry: ChunkEntry, records: Records) -> HubMessage | None:
-        if isinstance(known := self._rows.by_number.get(entry.message), HubMessage):
-            return known
+        if isinstance(existing_row := self._rows.by_number.get(entry.message), HubMessage):
+            return existing_row
         if (row := message_from_record(records.get(entry.offset), entry)) is None:
             return None
         return HubMessage(row.record, row.expires_at_ms, offset=entry.offset, number=entry.message)
 
     # Freeing the disk.
 
-    def oldest_chunks(self, below: int) -> list[MailboxChunk]:
-        """Return a batch of the chunks that refer to offsets of `__mailboxes` lower than `below`.
+    def oldest_chunks(self, offset_limit: int) -> list[MailboxChunk]:
+        """Return a batch of the chunks that refer to offsets of `__mailboxes` lower than `offset_limit`.
 
         These chunks keep the topic from being trimmed up to that offset.
         """
-        found = list[MailboxChunk]()
-        count = 0
+        chunks = list[MailboxChunk]()
+        copy_count = 0
         size_bytes = 0
-        for _, number in self._mailboxes.chunks.irange(maximum=(below, 0)):
-            found.append(chunk := cast(MailboxChunk, self._rows.by_number[number]))
-            count = count + chunk.count
+        for _, row_number in self._mailboxes.chunks.irange(maximum=(offset_limit, 0)):
+            chunks.append(chunk := cast(MailboxChunk, self._rows.by_number[row_number]))
+            copy_count = copy_count + chunk.count
             size_bytes = size_bytes + chunk.size_bytes
-            if count >= STEP_COPIES or size_bytes >= STEP_BYTES:
+            if copy_count >= STEP_COPIES or size_bytes >= STEP_BYTES:
                 break
-        return found
+        return chunks
 
     def update_chunk_offsets(
         self, chunk: MailboxChunk, entries: list[ChunkEntry], disk_bytes: int

@@ -80,8 +80,11 @@ class HubTransactions:
         Return the number to pass to `collect_outcome`, or the error if the hub has no room.
         """
         producer_id = request.writer.producer.producer_id
-        if producer_id in self.staged and (known := self.staged[producer_id][1]).serial == serial:
-            return known.number
+        if (
+            producer_id in self.staged
+            and (staged_row := self.staged[producer_id][1]).serial == serial
+        ):
+            return staged_row.number
         yield from self.end(producer_id, serial, commit=False)
         try:
             yield from self._check_room(
@@ -116,27 +119,36 @@ class HubTransactions:
     def _check_room(self, vhost: str, user: str, request: pb.Commit) -> HubWork[None]:
         self._node.check_disk(self._rows.hub)
         self._forwards.check_room(user, _size_bytes(request))
-        places = [each.partition(":")[0] for each in request.destinations]
-        for each in request.messages if SUBSCRIBERS in places else ():
-            if places.index(SUBSCRIBERS) in each.destinations:
-                yield from self._subscriptions.check_room(vhost, user, each.record)
+        destination_kinds = [label.partition(":")[0] for label in request.destinations]
+        for message in request.messages if SUBSCRIBERS in destination_kinds else ():
+            if destination_kinds.index(SUBSCRIBERS) in message.destinations:
+                yield from self._subscriptions.check_room(vhost, user, message.record)
 
     def _send_messages(
         self, commit: HubTransaction, vhost: str, request: pb.Commit
     ) -> HubWork[None]:
         user = commit.user
-        places = [
-            CatalogBinding.from_destination_label(vhost, each) for each in request.destinations
+        destinations = [
+            CatalogBinding.from_destination_label(vhost, label) for label in request.destinations
         ]
-        for each in request.messages:
-            message = HubMessage(each.record)
-            for to in map(places.__getitem__, each.destinations):
-                if to.kind != SUBSCRIBERS:
+        for commit_message in request.messages:
+            message = HubMessage(commit_message.record)
+            for destination in map(destinations.__getitem__, commit_message.destinations):
+                if destination.kind != SUBSCRIBERS:
                     self._forwards.save_and_register(
-                        PendingForward(vhost, to.kind, to.destination, user, message, commit.number)
+                        PendingForward(
+                            vhost,
+                            destination.kind,
+                            destination.destination,
+                            user,
+                            message,
+                            commit.number,
+                        )
                     )
                 else:  # Only a retained message could still be refused, and a commit has none.
-                    yield from self._subscriptions.publish(vhost, user, each.record, "keep")
+                    yield from self._subscriptions.publish(
+                        vhost, user, commit_message.record, "keep"
+                    )
                 yield
 
     def collect_outcome(self, number: int) -> None:
@@ -158,7 +170,7 @@ class HubTransactions:
 def _size_bytes(commit: pb.Commit) -> int:
     return sum(
         [
-            len(each.destinations) * (len(each.record) + ROW_OVERHEAD_BYTES)
-            for each in commit.messages
+            len(message.destinations) * (len(message.record) + ROW_OVERHEAD_BYTES)
+            for message in commit.messages
         ]
     )

@@ -58,7 +58,9 @@ class DeletedUserCleaner:
         cluster.operations.user_creation_hooks.append(self._clean_up_before_creation)
         runner.background_tasks += [self._watch_for_missed_deletions, self._delete_orphaned_queues]
         calls.register(
-            "ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_cleanup_request(at)
+            "ReviewUsers",
+            pb.ReviewUsersRequest,
+            lambda partition, _: self._serve_cleanup_request(partition),
         )
 
     async def _clean_up_before_creation(self, users: Sequence[str]) -> None:
@@ -69,12 +71,12 @@ class DeletedUserCleaner:
         ):
             return
         await self._cluster.operations.fetch_current_metadata()
-        if all(each in self._view.policy.users for each in users):
+        if all(user in self._view.policy.users for user in users):
             return  # Changing a password must not depend on a hub.
         await self._hub_clients.wait_for_cleanup(directory.hub_numbers, "a user")
 
-    async def _serve_cleanup_request(self, at: LocalPartition) -> pb.Result:
-        hub = self._hub_runner.running_hub(at)
+    async def _serve_cleanup_request(self, partition: LocalPartition) -> pb.Result:
+        hub = self._hub_runner.running_hub(partition)
         await self._cluster.operations.fetch_current_metadata()
         await self._find_deleted_owners(hub)
         await hub.run_in_round(
@@ -89,56 +91,61 @@ class DeletedUserCleaner:
     async def _watch_for_missed_deletions(self, hub: Hub) -> None:
         """Find the users that were deleted while no hub was running, which `_on_users_deleted` missed."""
         view = self._view
-        reviewed = None
+        reviewed_policy = None
         while True:
-            while view.policy is reviewed:
+            while view.policy is reviewed_policy:
                 await view.wait_for_change()
             with suppress(StreamlogError):
                 policy = view.policy
                 await self._find_deleted_owners(hub)
-                reviewed = policy
+                reviewed_policy = policy
             await asyncio.sleep(PAUSE_S)
 
     async def _find_deleted_owners(self, hub: Hub) -> None:
         """Schedule the cleanup of each user that owns something at a hub, but no longer exists."""
         owners = {
             *hub.state.session_shares.holdings(),
-            *(each.owner for each in self._owned_queues(hub)),
+            *(queue.owner for queue in self._owned_queues(hub)),
         }
-        unknown = owners - self._view.policy.users.keys()
-        gone = sorted(each for each in unknown if each and not each.startswith(OIDC_PREFIX))
-        if gone or not hub.is_user_metadata_current:
+        unknown_owners = owners - self._view.policy.users.keys()
+        missing_users = sorted(
+            owner for owner in unknown_owners if owner and not owner.startswith(OIDC_PREFIX)
+        )
+        if missing_users or not hub.is_user_metadata_current:
             await self._cluster.operations.fetch_current_metadata()  # They may be new users.
             hub.is_user_metadata_current = True
-            self._on_users_deleted([each for each in gone if each not in self._view.policy.users])
+            self._on_users_deleted(
+                [user for user in missing_users if user not in self._view.policy.users]
+            )
 
     def _on_users_deleted(self, users: Collection[str]) -> None:
         # A node that is catching up sees old deletions, after which the users may have returned.
         for hub in [
-            each
-            for each in self._hub_runner.hubs.values()
-            if users and each.is_user_metadata_current
+            hub for hub in self._hub_runner.hubs.values() if users and hub.is_user_metadata_current
         ]:
-            names = {*users}
-            holders = hub.state.session_shares.holdings()
-            hub.deleted_users |= {each: None for each in users if each in holders}
+            user_names = {*users}
+            session_owners = hub.state.session_shares.holdings()
+            hub.deleted_users |= {user: None for user in users if user in session_owners}
             self._orphaned_queues |= {
-                each: None for each in self._owned_queues(hub) if each.owner in names
+                queue: None for queue in self._owned_queues(hub) if queue.owner in user_names
             }
             self._change_signal.notify()
 
     def _owned_queues(self, hub: Hub) -> list[CatalogQueue]:
         queues = self._mirror.topology.queues.values() if hub.number == CENTRAL_HUB else ()
-        return [each for each in queues if each.is_deleted_with_owner]
+        return [queue for queue in queues if queue.is_deleted_with_owner]
 
     async def _delete_orphaned_queues(self, hub: Hub) -> None:
         while hub.number == CENTRAL_HUB:
             await self._change_signal.wait_until(lambda: self._orphaned_queues)
-            known = self._mirror.topology.entries.get(
+            existing_entry = self._mirror.topology.entries.get(
                 entry_key(queue := next(iter(self._orphaned_queues)))
             )
             try:
-                if isinstance(known, CatalogQueue) and known.queue_id == queue.queue_id:
+                if (
+                    isinstance(existing_entry, CatalogQueue)
+                    and existing_entry.queue_id == queue.queue_id
+                ):
                     await self._mirror.execute(ACTION_DELETE, queue)
                 del self._orphaned_queues[queue]
                 self._change_signal.notify()

@@ -86,15 +86,19 @@ class HubForwards:
             )
             return
         # A topic or a hub must have one batch at a time, even if several virtual hosts use it.
-        to = CatalogBinding("" if row.kind == TOPIC else row.vhost, "", row.kind, row.destination)
+        destination = CatalogBinding(
+            "" if row.kind == TOPIC else row.vhost, "", row.kind, row.destination
+        )
         if row.kind == RETAINED:
             self._retained_in_flight[row.vhost, row.user, row.destination] += 1
         if (
-            to := subscribers_binding(hub_of_destination(to)) if row.kind in HUB_KINDS else to
+            destination := subscribers_binding(hub_of_destination(destination))
+            if row.kind in HUB_KINDS
+            else destination
         ) not in self.by_destination:
-            self.by_destination[to] = deque()
-            self.new_destinations.append(to)
-        self.by_destination[to].append(row)
+            self.by_destination[destination] = deque()
+            self.new_destinations.append(destination)
+        self.by_destination[destination].append(row)
         self.memory.take(row.user, row.message.size_bytes)
         if receipt := self._find_receipt(row.receipt):
             receipt.forwards += 1
@@ -110,11 +114,11 @@ class HubForwards:
         if receipt is None or (receipt.refused and not receipt.forwards):
             self._node.check_disk(self._rows.hub)
             self.check_room(session.user, len(accept.record))
-            only = receipt.refused if receipt and receipt.checksum == checksum else ()
+            retry_labels = receipt.refused if receipt and receipt.checksum == checksum else ()
             if receipt:
                 self.delete_receipt(receipt)
             self.save_and_register(receipt := Qos2Receipt(session, accept.packet_id, checksum))
-            yield from self.publish(session, accept.record, receipt, only)
+            yield from self.publish(session, accept.record, receipt, retry_labels)
         receipt.token = accept.token
         self._notify_publisher_if_stored(receipt)
 
@@ -143,34 +147,38 @@ class HubForwards:
         """
         envelope = decode_message(record)[0]
         message = HubMessage(record)
-        found = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
-        hubs = self._hubs_to_send_to_first(
-            session, [to for to in found if to.kind in HUB_KINDS], only
+        routes = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
+        hub_routes = self._hubs_to_send_to_first(
+            session, [route for route in routes if route.kind in HUB_KINDS], only
         )
-        others = [
-            to
-            for to in found
-            if to.kind not in HUB_KINDS and (not only or to.destination_label in only)
+        other_routes = [
+            route
+            for route in routes
+            if route.kind not in HUB_KINDS and (not only or route.destination_label in only)
         ]
         has_room = self.memory.may_take(session.user, message.size_bytes)
-        for to in hubs if receipt and receipt.packet_id > PACKET_ID_MAX else [*hubs, *others]:
+        for route in (
+            hub_routes
+            if receipt and receipt.packet_id > PACKET_ID_MAX
+            else [*hub_routes, *other_routes]
+        ):
             yield
             try:
                 if receipt is None:
                     self._node.check_may_publish(session, envelope.routing_key)
-                self._node.check_destination(to)
-                if to.kind not in HUB_KINDS or not (
-                    has_room or hub_of_destination(to) == self._rows.hub
+                self._node.check_destination(route)
+                if route.kind not in HUB_KINDS or not (
+                    has_room or hub_of_destination(route) == self._rows.hub
                 ):
                     self.check_room(session.user, message.size_bytes)
                 yield from self._deliver_or_forward(
-                    to, session.user, message, receipt.number if receipt else 0
+                    route, session.user, message, receipt.number if receipt else 0
                 )
             except StreamlogError as error:
-                self._record_refusal(to, receipt, error)
+                self._record_refusal(route, receipt, error)
 
     def _hubs_to_send_to_first(
-        self, session: HubSession, routed: list[CatalogBinding], only: tuple[str, ...]
+        self, session: HubSession, hub_routes: list[CatalogBinding], retry_labels: tuple[str, ...]
     ) -> list[CatalogBinding]:
         """Return the hubs to which this hub must send a client's message directly.
 
@@ -178,37 +186,52 @@ class HubForwards:
         messages until it has arrived there, so that they keep their order.
         """
         vhost = session.vhost
-        if only:
-            refused = [CatalogBinding.from_destination_label(vhost, each) for each in only]
-            return [to for to in refused if to.kind in HUB_KINDS]
-        is_retained = any(to.kind == RETAINED for to in routed)
+        if retry_labels:
+            refused_routes = [
+                CatalogBinding.from_destination_label(vhost, label) for label in retry_labels
+            ]
+            return [route for route in refused_routes if route.kind in HUB_KINDS]
+        is_retained = any(route.kind == RETAINED for route in hub_routes)
         if is_retained and not self._rows.is_spread:
             return [subscribers_binding(CENTRAL_HUB, vhost)]
         if is_retained or (
-            routed and (vhost, session.user, session.client_id) in self._retained_in_flight
+            hub_routes and (vhost, session.user, session.client_id) in self._retained_in_flight
         ):
             return [CatalogBinding(vhost, "", RETAINED, session.client_id)]
-        return routed
+        return hub_routes
 
     def _deliver_or_forward(
-        self, to: CatalogBinding, user: str, message: HubMessage, receipt: int
+        self, destination: CatalogBinding, user: str, message: HubMessage, receipt: int
     ) -> HubWork[None]:
-        """Deliver a message to this hub's subscribers, or queue it for the other destination `to`.
+        """Deliver a message to this hub's subscribers, or queue it for another destination.
 
         Raises HUB_FULL.
         """
-        if to.kind not in HUB_KINDS or hub_of_destination(to) != self._rows.hub:
+        if destination.kind not in HUB_KINDS or hub_of_destination(destination) != self._rows.hub:
             self.save_and_register(
-                PendingForward(to.vhost, to.kind, to.destination, user, message, receipt)
+                PendingForward(
+                    destination.vhost,
+                    destination.kind,
+                    destination.destination,
+                    user,
+                    message,
+                    receipt,
+                )
             )
             return
-        position = self._rows.position + 1 if to.kind == RETAINED else message.central_position
-        yield from self._subscriptions.publish(
-            to.vhost, user, message.record, "refuse" if receipt else "drop", position=position
+        position = (
+            self._rows.position + 1 if destination.kind == RETAINED else message.central_position
         )
-        if to.kind == RETAINED:
+        yield from self._subscriptions.publish(
+            destination.vhost,
+            user,
+            message.record,
+            "refuse" if receipt else "drop",
+            position=position,
+        )
+        if destination.kind == RETAINED:
             message.central_position = position
-            yield from self._send_to_other_hubs(to.vhost, user, message, receipt)
+            yield from self._send_to_other_hubs(destination.vhost, user, message, receipt)
 
     def _send_to_other_hubs(
         self, vhost: str, user: str, message: HubMessage, receipt: int
@@ -229,54 +252,58 @@ class HubForwards:
 
     def _find_receipt(self, number: int) -> Qos2Receipt | HubTransaction | None:
         return (
-            found
-            if isinstance(found := self._rows.by_number.get(number), Qos2Receipt | HubTransaction)
+            row
+            if isinstance(row := self._rows.by_number.get(number), Qos2Receipt | HubTransaction)
             else None
         )
 
-    def next_batch_for_hub(self, to: CatalogBinding) -> HubWork[pb.TellRequest]:
+    def next_batch_for_hub(self, destination: CatalogBinding) -> HubWork[pb.TellRequest]:
         """Return the request that carries the next batch of waiting messages to another hub.
 
         The other hub recognizes a repeated batch by the row number of its first message. Its answer
         says how many messages it has taken, so a repeated batch may be longer than the original.
         """
-        request = pb.TellRequest(member=self._rows.hub + 1, batch=self.by_destination[to][0].number)
-        for each in _first_batch(self.by_destination[to]):
+        request = pb.TellRequest(
+            member=self._rows.hub + 1, batch=self.by_destination[destination][0].number
+        )
+        for forward in _first_batch(self.by_destination[destination]):
             request.operations.add(
-                vhost=each.vhost,
-                user=each.user,
-                publish=each.message.record,
-                position=each.message.central_position,
-                is_will=not each.receipt,
+                vhost=forward.vhost,
+                user=forward.user,
+                publish=forward.message.record,
+                position=forward.message.central_position,
+                is_will=not forward.receipt,
             )
             yield
         return request
 
     def next_stamped_batch(
-        self, to: CatalogBinding, stamp: BatchStamp
+        self, destination: CatalogBinding, stamp: BatchStamp
     ) -> HubWork[list[PendingForward]]:
         """Return the next batch of messages for a topic or queue, marked with a stamp for deduplication.
 
         If a former leader of the hub has already stamped a batch, return that batch unchanged.
         Otherwise give a new batch the stamp `stamp`.
         """
-        if (waiting := self.by_destination[to])[0].stamp:
-            return list(takewhile(lambda each: each.stamp, waiting))
-        for each in (batch := _first_batch(waiting)):
-            each.stamp = stamp
-            self._rows.save(each)
+        if (pending_forwards := self.by_destination[destination])[0].stamp:
+            return list(takewhile(lambda forward: forward.stamp, pending_forwards))
+        for forward in (batch := _first_batch(pending_forwards)):
+            forward.stamp = stamp
+            self._rows.save(forward)
             yield
         return batch
 
     def finish_batch(
-        self, to: CatalogBinding, count: int, refusals: Refusals, position: int = 0
+        self, destination: CatalogBinding, count: int, refusals: Refusals, position: int = 0
     ) -> HubWork[bool]:
         """Remove the first `count` messages that waited for a destination, which has now answered.
 
         Record the destination's refusals, and return whether more messages wait for it.
         """
         for index in range(count):
-            receipt = self._find_receipt((row := self.by_destination[to].popleft()).receipt)
+            receipt = self._find_receipt(
+                (row := self.by_destination[destination].popleft()).receipt
+            )
             if index in refusals:
                 self._record_refusal(
                     CatalogBinding(row.vhost, "", row.kind, row.destination),
@@ -287,9 +314,11 @@ class HubForwards:
                 row.message.central_position = position
                 yield from self._send_to_other_hubs(row.vhost, row.user, row.message, row.receipt)
             if row.kind == RETAINED:
-                self._retained_in_flight[name := (row.vhost, row.user, row.destination)] -= 1
-                if not self._retained_in_flight[name]:
-                    del self._retained_in_flight[name]
+                self._retained_in_flight[
+                    retained_key := (row.vhost, row.user, row.destination)
+                ] -= 1
+                if not self._retained_in_flight[retained_key]:
+                    del self._retained_in_flight[retained_key]
             self._rows.delete(row)
             self.memory.release(row.user, row.message.size_bytes)
             if receipt:
@@ -297,28 +326,32 @@ class HubForwards:
             if isinstance(receipt, Qos2Receipt):
                 self._notify_publisher_if_stored(receipt)
             yield
-        if not self.by_destination[to]:
-            del self.by_destination[to]
-        return to in self.by_destination
+        if not self.by_destination[destination]:
+            del self.by_destination[destination]
+        return destination in self.by_destination
 
     def check_room(self, user: str, size_bytes: int) -> None:
         """Raise HUB_FULL if the user's unfinished QoS 2 messages and commits cannot grow by this size."""
         if not self.memory.may_take(user, size_bytes):
-            why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
-            raise StreamlogError(Reason.HUB_FULL, why + self.memory.describe_user_share(user))
+            error_message = (
+                f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
+            )
+            raise StreamlogError(
+                Reason.HUB_FULL, error_message + self.memory.describe_user_share(user)
+            )
 
     def _record_refusal(
         self,
-        to: CatalogBinding,
+        destination: CatalogBinding,
         receipt: Qos2Receipt | HubTransaction | None,
         error: StreamlogError,
     ) -> None:
-        self._node.on_refused(to, error)
+        self._node.on_refused(destination, error)
         if receipt:
             receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
             self._rows.save(receipt)
         if isinstance(receipt, Qos2Receipt):
-            receipt.refused += (to.destination_label,)
+            receipt.refused += (destination.destination_label,)
             self._rows.set_timer(receipt, self._rows.now_ms + REFUSED_RECEIPT_KEPT_MS)
 
     def _notify_publisher_if_stored(self, receipt: Qos2Receipt) -> None:
@@ -332,11 +365,11 @@ class HubForwards:
             )
 
 
-def _first_batch(waiting: deque[PendingForward]) -> list[PendingForward]:
+def _first_batch(pending_forwards: deque[PendingForward]) -> list[PendingForward]:
     batch = []
-    room = BATCH_BYTES
-    for each in islice(waiting, BATCH_RECORDS):
-        batch.append(each)
-        if (room := room - len(each.message.record)) <= 0:
+    remaining_bytes = BATCH_BYTES
+    for forward in islice(pending_forwards, BATCH_RECORDS):
+        batch.append(forward)
+        if (remaining_bytes := remaining_bytes - len(forward.message.record)) <= 0:
             break
     return batch

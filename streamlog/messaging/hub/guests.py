@@ -36,11 +36,19 @@ async def expire_guest_sessions(hub_clients: HubClients, hub: Hub) -> None:
 
     while True:
         await hub.changes.wait_until(lambda: guests)
-        away = [each for each in guests if not each.member and each not in awaiting_answer]
-        for each in away:
-            name = {"vhost": each.vhost, "user": each.user, "client_id": each.client_id}
-            if home := hub_clients.directory.home_hub_of(**name):
-                awaiting_answer.add(each)
-                question = pb.Operation(find={**name, "guest_key": each.guest_key})
-                hub_clients[home].submit(question, partial(answered, each))
-        await asyncio.sleep(CHECK_INTERVAL_S + len(away) / CHECKS_PER_S)
+        offline_guests = [
+            guest for guest in guests if not guest.member and guest not in awaiting_answer
+        ]
+        for offline_guest in offline_guests:
+            session_identity = {
+                "vhost": offline_guest.vhost,
+                "user": offline_guest.user,
+                "client_id": offline_guest.client_id,
+            }
+            if home_hub := hub_clients.directory.home_hub_of(**session_identity):
+                awaiting_answer.add(offline_guest)
+                find_operation = pb.Operation(
+                    find={**session_identity, "guest_key": offline_guest.guest_key}
+                )
+                hub_clients[home_hub].submit(find_operation, partial(answered, offline_guest))
+        await asyncio.sleep(CHECK_INTERVAL_S + len(offline_guests) / CHECKS_PER_S)

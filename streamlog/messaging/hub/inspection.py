@@ -60,44 +60,46 @@ def describe_hub(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
     """
     state = hub.state
     limits = hub_limits(hub.state)
-    stuck = (
-        f"{_destination_text(to)} has not stored {format_count(len(waiting), 'MQTT message')}"
+    stuck_descriptions = (
+        f"{_destination_text(destination)} has not stored {format_count(len(pending_forwards), 'MQTT message')}"
         f" for {format_duration(waited_ms)}"
-        for to, waiting in state.forwards.by_destination.items()
-        if (waited_ms := int(now_ms - hub.forwarding_since_ms.get(to, now_ms))) >= STUCK_MS
+        for destination, pending_forwards in state.forwards.by_destination.items()
+        if (waited_ms := int(now_ms - hub.forwarding_since_ms.get(destination, now_ms))) >= STUCK_MS
     )
     return pb.DescribeMqttResponse(
         sessions=state.session_count,
         retained=sum(map(len, state.retained.by_vhost.values())),
-        used={name: each.used for name, each in limits.items()},
-        limits={name: each.limit for name, each in limits.items()},
+        used={name: shared_limit.used for name, shared_limit in limits.items()},
+        limits={name: shared_limit.limit for name, shared_limit in limits.items()},
         unforwarded=sum(map(len, state.forwards.by_destination.values())),
-        problems=islice(stuck, PROBLEMS_MAX),
+        problems=islice(stuck_descriptions, PROBLEMS_MAX),
     )
 
 
-def _destination_text(to: CatalogBinding) -> str:
-    if to.kind != SUBSCRIBERS:
-        return f"the {to.kind} {to.destination!r}"
-    return _partition_name(hub_of_destination(to))
+def _destination_text(destination: CatalogBinding) -> str:
+    if destination.kind != SUBSCRIBERS:
+        return f"the {destination.kind} {destination.destination!r}"
+    return _partition_name(hub_of_destination(destination))
 
 
 def _partition_name(hub: int) -> str:
     return f"{SESSIONS_TOPIC}/{hub - 1}" if hub else f"{MESSAGING_TOPIC}/0"
 
 
-def merge_hub_descriptions(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
+def merge_hub_descriptions(reports: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
     """Combine the reports of several MQTT hubs into one, by adding up their counts.
 
     Each limit applies to a single hub, so its usage is that of the hub which uses the most.
     """
     return pb.DescribeMqttResponse(
-        sessions=sum(each.sessions for each in parts),
-        retained=sum(each.retained for each in parts),
-        used={name: max(each.used[name] for each in parts) for name in sorted(parts[0].used)},
-        limits=dict(sorted(parts[0].limits.items())),
-        unforwarded=sum(each.unforwarded for each in parts),
-        problems=[problem for each in parts for problem in each.problems][:PROBLEMS_MAX],
+        sessions=sum(report.sessions for report in reports),
+        retained=sum(report.retained for report in reports),
+        used={
+            name: max(report.used[name] for report in reports) for name in sorted(reports[0].used)
+        },
+        limits=dict(sorted(reports[0].limits.items())),
+        unforwarded=sum(report.unforwarded for report in reports),
+        problems=[problem for report in reports for problem in report.problems][:PROBLEMS_MAX],
     )
 
 
@@ -120,57 +122,57 @@ async def merge_session_pages(
     Stop at the last key that all pages cover. The central hub's page must come first, so that the
     shared subscriptions of each guest session are added to its main session.
     """
-    end = min(
-        [listing_key_of(each.sessions[-1]) for each in pages if each.next_page_token], default=None
+    last_covered_key = min(
+        [listing_key_of(page.sessions[-1]) for page in pages if page.next_page_token], default=None
     )
-    found: dict[ListingKey, pb.MqttSessionSummary] = {}
+    summaries_by_key: dict[ListingKey, pb.MqttSessionSummary] = {}
     for page in pages:
-        for each in page.sessions:
-            if guest := found.get(place := listing_key_of(each)):
-                each.subscriptions.extend(guest.subscriptions)
-                each.waiting, each.in_flight = (
-                    each.waiting + guest.waiting,
-                    each.in_flight + guest.in_flight,
+        for summary in page.sessions:
+            if guest := summaries_by_key.get(listing_key := listing_key_of(summary)):
+                summary.subscriptions.extend(guest.subscriptions)
+                summary.waiting, summary.in_flight = (
+                    summary.waiting + guest.waiting,
+                    summary.in_flight + guest.in_flight,
                 )
-                each.size_bytes += guest.size_bytes
-            found[place] = each
+                summary.size_bytes += guest.size_bytes
+            summaries_by_key[listing_key] = summary
         await asyncio.sleep(0)
-    for place in sorted(found):
-        if end is None or place <= end:
-            yield place, found[place]
+    for listing_key in sorted(summaries_by_key):
+        if last_covered_key is None or listing_key <= last_covered_key:
+            yield listing_key, summaries_by_key[listing_key]
 
 
 async def list_session_summaries(
-    state: HubState, topology: Topology, request: pb.ListMqttSessionsRequest, after: ListingKey
+    state: HubState, topology: Topology, request: pb.ListMqttSessionsRequest, after_key: ListingKey
 ) -> AsyncIterator[tuple[ListingKey, pb.MqttSessionSummary]]:
     """Yield a hub's MQTT sessions that match the request's filters, and then its shared subscriptions."""
-    async for place, each in _iterate_mailboxes(state, after):
+    async for listing_key, mailbox in _iterate_mailboxes(state, after_key):
         name = (
-            each.client_id
-            if isinstance(each, HubSession)
-            else _topic_filter_text(each.pattern, each.name)
+            mailbox.client_id
+            if isinstance(mailbox, HubSession)
+            else _topic_filter_text(mailbox.pattern, mailbox.name)
         )
-        is_full = state.mailboxes.is_nearly_full(each) or (each.dropped and each.waiting)
+        is_full = state.mailboxes.is_nearly_full(mailbox) or (mailbox.dropped and mailbox.waiting)
         if (
             request.client_id in ("", name)
-            and request.user in ("", each.user)
-            and request.vhost in ("", each.vhost)
+            and request.user in ("", mailbox.user)
+            and request.vhost in ("", mailbox.vhost)
             and (is_full or not request.only_full)
         ):
-            summary = _session_summary(each, name, topology)
+            summary = _session_summary(mailbox, name, topology)
             summary.partition = _partition_name(state.rows.hub)
-            yield place, summary
+            yield listing_key, summary
 
 
 async def _iterate_mailboxes(
-    state: HubState, after: ListingKey
+    state: HubState, after_key: ListingKey
 ) -> AsyncIterator[tuple[ListingKey, HubSession | SharedSubscription]]:
     for vhost in sorted(state.by_vhost):
-        if (part := (_SESSIONS, vhost)) >= after[:2]:
-            start = after[2:] if part == after[:2] else ()
+        if (key_prefix := (_SESSIONS, vhost)) >= after_key[:2]:
+            start = after_key[2:] if key_prefix == after_key[:2] else ()
             async for key, session in _iterate_between(state.by_vhost.get(vhost), start):
-                yield (*part, *key), session
-    start = after[1:] if after[:1] == (_SHARED,) else ()
+                yield (*key_prefix, *key), session
+    start = after_key[1:] if after_key[:1] == (_SHARED,) else ()
     async for key, group in _iterate_between(state.subscriptions.shared, start):
         yield (_SHARED, *key), group
 
@@ -189,9 +191,10 @@ def _session_summary(
         member := topology.entries.get(entry_key(CatalogMember(row.member))), CatalogMember
     ):
         summary.node_id = member.node
-    for each in row.subscriptions.values():
+    for subscription in row.subscriptions.values():
         summary.subscriptions.add(
-            topic_filter=_topic_filter_text(each.pattern, each.group), qos=each.qos
+            topic_filter=_topic_filter_text(subscription.pattern, subscription.group),
+            qos=subscription.qos,
         )
     if row.expiry_s != NEVER_EXPIRES:
         summary.expiry_ms = 1_000 * row.expiry_s
@@ -206,37 +209,40 @@ def _topic_filter_text(pattern: str, group: str) -> str:
     return (f"$share/{group}/" if group else "") + filter_of_pattern(pattern)
 
 
-async def end_sessions(hub: Hub, found: list[HubSession], why: StreamlogError) -> int:
+async def end_sessions(hub: Hub, sessions: list[HubSession], error: StreamlogError) -> int:
     """End the given sessions that still exist, and return their number once that is committed."""
 
     def end(session: HubSession) -> HubWork[bool]:
         if exists := session.number in hub.state.rows.by_number:
-            yield from hub.state.end(session, why)
+            yield from hub.state.end(session, error)
         return exists
 
-    count = 0
-    for start in range(0, len(found), STEP_ENTRIES):
-        count += sum(
+    ended_count = 0
+    for start in range(0, len(sessions), STEP_ENTRIES):
+        ended_count += sum(
             await asyncio.gather(
-                *(hub.run_in_round(end(e)) for e in found[start : start + STEP_ENTRIES])
+                *(
+                    hub.run_in_round(end(session))
+                    for session in sessions[start : start + STEP_ENTRIES]
+                )
             )
         )
-    return count
+    return ended_count
 
 
 # Retained messages.
 
 
 async def list_retained(
-    state: HubState, vhost: str, pattern: str, after: ListingKey = ()
+    state: HubState, vhost: str, pattern: str, after_key: ListingKey = ()
 ) -> AsyncIterator[tuple[ListingKey, HubRetainedMessage]]:
     """Yield a hub's retained messages that match a pattern. An empty `vhost` means all virtual hosts."""
     indexes = state.retained.by_vhost
     prefix = ".".join(["", *takewhile(lambda word: word not in ("*", "#"), pattern.split("."))])
     levels = tuple(filter_of_pattern(pattern).split("/"))
     for name in [vhost] if vhost else sorted(indexes):
-        if (name,) >= after[:1]:
-            start = max((prefix, *after[1:2])) if (name,) == after[:1] else prefix
+        if (name,) >= after_key[:1]:
+            start = max((prefix, *after_key[1:2])) if (name,) == after_key[:1] else prefix
             async for key, row in _iterate_between(indexes.get(name), start, f"{prefix}/"):
                 if covers(levels, tuple(topic_of_key(row.key).split("/"))):
                     yield (name, key), row
@@ -258,30 +264,30 @@ def retained_summary(row: HubRetainedMessage, payload_bytes: int) -> pb.Retained
     )
 
 
-async def delete_retained(hub: Hub, found: list[HubRetainedMessage]) -> None:
+async def delete_retained(hub: Hub, retained_messages: list[HubRetainedMessage]) -> None:
     """Delete the given retained messages, unless they have been replaced meanwhile."""
 
     def delete(rows: list[HubRetainedMessage]) -> HubWork[None]:
-        for each in rows:
-            if each.number in hub.state.rows.by_number:
-                hub.state.retained.delete(each)
+        for row in rows:
+            if row.number in hub.state.rows.by_number:
+                hub.state.retained.delete(row)
             yield
 
-    for start in range(0, len(found), 10 * STEP_ENTRIES):
-        await hub.run_in_round(delete(found[start : start + 10 * STEP_ENTRIES]))
+    for start in range(0, len(retained_messages), 10 * STEP_ENTRIES):
+        await hub.run_in_round(delete(retained_messages[start : start + 10 * STEP_ENTRIES]))
 
 
 async def _iterate_between(
-    index: SortedDict[Any, Any] | None, after: Any, before: Any = None
+    index: SortedDict[Any, Any] | None, after_key: Any, before_key: Any = None
 ) -> AsyncIterator[tuple[Any, Any]]:
     """Yield the items of a sorted dict between two exclusive keys, pausing for the event loop.
 
     The dict may change during a pause.
     """
     while index and (
-        keys := list(islice(index.irange(after, before, (False, False)), STEP_ENTRIES))
+        keys := list(islice(index.irange(after_key, before_key, (False, False)), STEP_ENTRIES))
     ):
-        for item in [(key, index[key]) for key in keys]:
-            yield item
-        after = keys[-1]
+        for key_and_value in [(key, index[key]) for key in keys]:
+            yield key_and_value
+        after_key = keys[-1]
         await asyncio.sleep(0)

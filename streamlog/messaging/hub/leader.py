@@ -119,9 +119,11 @@ class Hub:
         """
         self._check_running()
         work = self._with_forced_commit(work) if confirms else work
-        self._pending_work.append((work, done := asyncio.get_running_loop().create_future()))
+        self._pending_work.append(
+            (work, result_future := asyncio.get_running_loop().create_future())
+        )
         self.changes.notify()
-        result: ResultT = await done
+        result: ResultT = await result_future
         self._check_running()
         return result
 
@@ -172,8 +174,8 @@ class Hub:
         self._tasks.start(self._sync_routes(), "routes of the hub")
         for task in self.spiller.background_tasks():
             self._tasks.start(task, "the hub's messages on disk")
-        for each in background_tasks:
-            self._tasks.start(each(self), "a duty of the hub")
+        for background_task in background_tasks:
+            self._tasks.start(background_task(self), "a duty of the hub")
         try:
             while True:
                 is_idle = not (
@@ -211,8 +213,8 @@ class Hub:
             and not self._is_round_full()
             and self._mirror.is_current
         ):
-            work, done = self._pending_work[len(results)]
-            results.append(None if done.done() else await self._run_steps(work))
+            work, result_future = self._pending_work[len(results)]
+            results.append(None if result_future.done() else await self._run_steps(work))
         change = await self._run_steps(state.rows.take_change())
         if change.rows.numbers or state.must_commit:
             await self._commit_until_done(change)
@@ -220,11 +222,13 @@ class Hub:
             send_queue.mark_committed()
         self._resolve_work_futures(results)
         while state.forwards.new_destinations:
-            to = state.forwards.new_destinations.pop()
+            destination = state.forwards.new_destinations.pop()
             forward = (
-                self._forward_to_hub if to.kind == SUBSCRIBERS else self._forward_to_destination
+                self._forward_to_hub
+                if destination.kind == SUBSCRIBERS
+                else self._forward_to_destination
             )
-            self._tasks.start(forward(to), "forwards of the hub")
+            self._tasks.start(forward(destination), "forwards of the hub")
         self.changes.notify()
 
     def _is_round_full(self) -> bool:
@@ -263,18 +267,20 @@ class Hub:
 
     def _resolve_work_futures(self, results: list[Any]) -> None:
         for result in results:
-            if not (done := self._pending_work.popleft()[1]).done():
-                done.set_result(result)
+            if not (result_future := self._pending_work.popleft()[1]).done():
+                result_future.set_result(result)
 
     def _clean_up(self) -> HubWork[None]:
         """Remove the data of deleted users, virtual hosts and nodes, and handle expiries and wills."""
         state = self.state
         vhosts = self._mirror.topology.vhosts
         self._routes.expire_unused(state.rows.now_ms)
-        gone = [each for each in (*state.by_vhost, *state.retained.by_vhost) if each not in vhosts]
-        gone = [*gone, *self.deleted_vhosts]
+        removed_vhosts = [
+            vhost for vhost in (*state.by_vhost, *state.retained.by_vhost) if vhost not in vhosts
+        ]
+        removed_vhosts = [*removed_vhosts, *self.deleted_vhosts]
         self.deleted_vhosts = {}
-        for vhost in gone:
+        for vhost in removed_vhosts:
             yield from state.remove_vhost(vhost)
         while self.deleted_users:
             yield from state.remove_user(self.deleted_users.popitem()[0])
@@ -296,31 +302,33 @@ class Hub:
         Schedule the declaration of the missing bindings, and the removal of the unused ones.
         """
         topology = self._mirror.topology
-        used = self.state.subscriptions.by_route
+        used_routes = self.state.subscriptions.by_route
         keys = [
             key
             for vhost in topology.vhosts
             for key in topology.dependent_keys(SUBSCRIBERS, vhost, "")
         ]
         entries = map(topology.entries.get, keys)
-        own = [
-            each
-            for each in entries
-            if isinstance(each, CatalogBinding) and hub_of_destination(each) == self.number
+        hub_bindings = [
+            entry
+            for entry in entries
+            if isinstance(entry, CatalogBinding) and hub_of_destination(entry) == self.number
         ]
-        known = {(each.vhost, each.key): None for each in own}
+        declared_routes = {(binding.vhost, binding.key): None for binding in hub_bindings}
         self._routes.schedule_removal(
-            [each for each in known if each not in used], self._clock.wall_ms()
+            [route for route in declared_routes if route not in used_routes], self._clock.wall_ms()
         )
-        self._routes.to_declare |= {each: "" for each in used if each not in known}
+        self._routes.to_declare |= {
+            route: "" for route in used_routes if route not in declared_routes
+        }
 
     async def _sync_routes(self) -> None:
         """Keep sending this hub's route changes to the catalog."""
-        for turn in count(step=2):
+        for stamp_sequence in count(step=2):
             await self.changes.wait_until(lambda: self._routes.has_pending_changes)
             try:
                 errors = await self._apply_route_commands(
-                    commands := self._routes.next_commands(), turn
+                    commands := self._routes.next_commands(), stamp_sequence
                 )
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
@@ -330,7 +338,7 @@ class Hub:
                 self._routes.report_outcome(*command, refusal, self._clock.wall_ms())
 
     async def _apply_route_commands(
-        self, commands: list[tuple[catalog_pb2.Action, CatalogBinding]], turn: int
+        self, commands: list[tuple[catalog_pb2.Action, CatalogBinding]], stamp_sequence: int
     ) -> Sequence[object]:
         """Declare or delete the catalog bindings that route messages to this hub.
 
@@ -343,69 +351,87 @@ class Hub:
             return outcomes
 
         async def apply(action: catalog_pb2.Action, binding: CatalogBinding) -> object:
-            stamp = self._term, (turn + 1 if action == catalog_pb2.ACTION_DECLARE else turn)
+            stamp = (
+                self._term,
+                (stamp_sequence + 1 if action == catalog_pb2.ACTION_DECLARE else stamp_sequence),
+            )
             try:
                 return await self._mirror.execute(action, binding._replace(stamp=stamp))
             except StreamlogError as error:
                 return error
 
-        return await asyncio.gather(*[apply(*each) for each in commands])
+        return await asyncio.gather(*[apply(*command) for command in commands])
 
-    async def _forward_to_hub(self, to: CatalogBinding) -> None:
+    async def _forward_to_hub(self, destination: CatalogBinding) -> None:
         forwards = self.state.forwards
-        hub_client = self._hub_clients[hub_of_destination(to)]
+        hub_client = self._hub_clients[hub_of_destination(destination)]
 
         def finish(answer: pb.TellResponse) -> HubWork[pb.TellRequest | None]:
-            refusals = {each.index: from_proto(each.error) for each in answer.results}
-            if (yield from forwards.finish_batch(to, answer.taken, refusals, answer.position)):
-                return (yield from forwards.next_batch_for_hub(to))
+            refusals = {result.index: from_proto(result.error) for result in answer.results}
+            if (
+                yield from forwards.finish_batch(
+                    destination, answer.taken, refusals, answer.position
+                )
+            ):
+                return (yield from forwards.next_batch_for_hub(destination))
             return None
 
         with suppress(StreamlogError):  # The hub has ended.
             request: pb.TellRequest | None = await self.run_in_round(
-                forwards.next_batch_for_hub(to)
+                forwards.next_batch_for_hub(destination)
             )
             while request:
-                self.forwarding_since_ms[to] = self._clock.monotonic_ms()
+                self.forwarding_since_ms[destination] = self._clock.monotonic_ms()
                 answer = await hub_client.forward_until_answered(request)
-                del self.forwarding_since_ms[to]
+                del self.forwarding_since_ms[destination]
                 request = await self.run_in_round(finish(answer))
 
-    async def _forward_to_destination(self, to: CatalogBinding) -> None:
+    async def _forward_to_destination(self, destination: CatalogBinding) -> None:
         forwards = self.state.forwards
         destinations = self._destinations
         has_more = True
         with suppress(StreamlogError):  # The hub has ended.
             while has_more:
-                self.forwarding_since_ms[to] = self._clock.monotonic_ms()
+                self.forwarding_since_ms[destination] = self._clock.monotonic_ms()
                 producer_id, epoch = await self._producer_epochs.allocate()
-                stamp = BatchStamp(producer_id, epoch, await destinations.partition_count(to))
-                batch = await self.run_in_round(forwards.next_stamped_batch(to, stamp))
-                records = [each.message.record for each in batch]
+                stamp = BatchStamp(
+                    producer_id, epoch, await destinations.partition_count(destination)
+                )
+                batch = await self.run_in_round(forwards.next_stamped_batch(destination, stamp))
+                records = [forward.message.record for forward in batch]
                 stamp = BatchStamp._make(batch[0].stamp)  # A former leader may have stamped it.
-                refusals = await destinations.writer_for(to).store_stamped(records, stamp)
-                if to.kind == DELAY:
-                    refusals = await self._retry_until_scheduled(to, records, dict(refusals))
-                del self.forwarding_since_ms[to]
-                has_more = await self.run_in_round(forwards.finish_batch(to, len(batch), refusals))
+                refusals = await destinations.writer_for(destination).store_stamped(records, stamp)
+                if destination.kind == DELAY:
+                    refusals = await self._retry_until_scheduled(
+                        destination, records, dict(refusals)
+                    )
+                del self.forwarding_since_ms[destination]
+                has_more = await self.run_in_round(
+                    forwards.finish_batch(destination, len(batch), refusals)
+                )
 
     async def _retry_until_scheduled(
-        self, to: CatalogBinding, records: list[bytes], refusals: dict[int, StreamlogError]
+        self, destination: CatalogBinding, records: list[bytes], refusals: dict[int, StreamlogError]
     ) -> Refusals:
         """Retry the delayed messages that a full delay queue has refused, and return the final refusals.
 
         They must not be given up, because their transaction is already committed.
         """
-        while again := [
+        while retry_indexes := [
             index for index in sorted(refusals) if is_transient_refusal(refusals[index])
         ]:
             await asyncio.sleep(10 * RETRY_S)
-            if (to.vhost, to.destination) not in self._mirror.topology.queues:
+            if (destination.vhost, destination.destination) not in self._mirror.topology.queues:
                 break
-            repeated = [records[index] for index in again]
-            left = await self._destinations.writer_for(to).store_stamped(repeated, None)
+            retry_records = [records[index] for index in retry_indexes]
+            new_refusals = await self._destinations.writer_for(destination).store_stamped(
+                retry_records, None
+            )
             refusals = {
                 index: error for index, error in refusals.items() if not is_transient_refusal(error)
             }
-            refusals |= {again[place]: error for place, error in left.items()}
+            refusals |= {
+                retry_indexes[retry_position]: error
+                for retry_position, error in new_refusals.items()
+            }
         return refusals

@@ -82,12 +82,12 @@ class HubMailboxes:
         Nothing is checked if the operator has chosen that full backlogs drop messages, unless
         `may_drop` is False.
         """
-        needed = 0
+        needed_bytes = 0
         for copy in copies if self.refuses_when_full or not may_drop else ():
             if copy.qos:
-                needed += copy.size_bytes + (0 if needed else copy.message.size_bytes)
-                if why := self._why_full(copy.mailbox, needed):
-                    raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
+                needed_bytes += copy.size_bytes + (0 if needed_bytes else copy.message.size_bytes)
+                if error_message := self._why_full(copy.mailbox, needed_bytes):
+                    raise StreamlogError(Reason.HUB_FULL, error_message, retry_after_ms=1_000)
 
     def put(self, copy: MailboxCopy, *, is_checked: bool = False) -> HubWork[None]:
         """Give a message to one subscriber: send it at once with QoS 0, or else add it to the backlog.
@@ -303,9 +303,9 @@ class HubMailboxes:
 
         If that delivery is on disk, ask for it to be read, and return None.
         """
-        if isinstance(first := next(iter(mailbox.waiting.values())), MailboxCopy):
-            return first
-        self.chunks_to_read[first] = None
+        if isinstance(first_row := next(iter(mailbox.waiting.values())), MailboxCopy):
+            return first_row
+        self.chunks_to_read[first_row] = None
         return None
 
     def _take_from_shared_subscription(self, session: HubSession) -> bool:
@@ -330,14 +330,14 @@ class HubMailboxes:
                 return member
         return None
 
-    def _assign_to_group_member(self, first: MailboxCopy, member: HubSubscription) -> None:
-        copy = _delivery_for_group_member(member, first)
+    def _assign_to_group_member(self, group_copy: MailboxCopy, member: HubSubscription) -> None:
+        copy = _delivery_for_group_member(member, group_copy)
         if copy.qos:
             self._save_and_register(copy)
             self._send_delivery(member.session, copy)
         else:
             self._send_qos0(member.session, copy)
-        self.delete(first)
+        self.delete(group_copy)
 
     def _send_delivery(self, session: HubSession, copy: MailboxCopy) -> None:
         """Queue a QoS 1 or 2 delivery for the client's node, after giving it a packet id if needed."""
@@ -348,11 +348,17 @@ class HubMailboxes:
                 self.expire(copy)
                 return
             # Starting at 1 again would often reuse an id that the client has just seen.
-            last = copy.number if session.last_packet_id is None else session.last_packet_id
-            ids = GUEST_PACKET_IDS if session.guest_key and not self._rows.hub else self._packet_ids
-            copy.packet_id = ids[(last + 1 - ids.start) % len(ids)]
+            last_packet_id = (
+                copy.number if session.last_packet_id is None else session.last_packet_id
+            )
+            packet_ids = (
+                GUEST_PACKET_IDS if session.guest_key and not self._rows.hub else self._packet_ids
+            )
+            copy.packet_id = packet_ids[(last_packet_id + 1 - packet_ids.start) % len(packet_ids)]
             while copy.packet_id in session.by_packet_id:
-                copy.packet_id = ids[(copy.packet_id + 1 - ids.start) % len(ids)]
+                copy.packet_id = packet_ids[
+                    (copy.packet_id + 1 - packet_ids.start) % len(packet_ids)
+                ]
             session.by_packet_id[copy.packet_id], session.last_packet_id = copy, copy.packet_id
             self._rows.set_timer(copy, 0)  # A delivery that has begun does not expire.
             self._rows.save(copy)
@@ -374,9 +380,12 @@ class HubMailboxes:
         if not session.member:
             return
         if (send_queue := self._send_queues[session.member]).has_room:
-            to = session.connection
+            connection = session.connection
             send_queue.add(
-                copy.message, connection=to, retain=copy.retain, identifiers=copy.identifiers
+                copy.message,
+                connection=connection,
+                retain=copy.retain,
+                identifiers=copy.identifiers,
             )
         else:
             self._services.count_messages("skipped", 1)

@@ -85,15 +85,19 @@ def _apply_operation(
         yield from state.subscriptions.check_room(operation.vhost, operation.user, operation.trial)
         return {}
     if action == "find":
-        found = state.find_session(operation.find)
-        return {"existed": bool(found and found.guest_key == operation.find.guest_key)}
+        matching_session = state.find_session(operation.find)
+        return {
+            "existed": bool(
+                matching_session and matching_session.guest_key == operation.find.guest_key
+            )
+        }
     if (session := send_queue.sessions.get(operation.connection)) is not None:
         return (yield from _apply_to_session(state, session, action, operation))
     if action == "check":
-        lost = leader_unavailable_error(
+        session_lost_error = leader_unavailable_error(
             "the connection lost its session while this node was cut off"
         )
-        send_queue.add(None, connection=operation.connection, error=to_proto(lost))
+        send_queue.add(None, connection=operation.connection, error=to_proto(session_lost_error))
     return {"is_stale": True}
 
 
@@ -152,22 +156,24 @@ def _apply_to_session(
                 subscription_row.retain_as_published,
                 subscription_row.identifier,
             )
-            new = HubSubscription(
+            new_subscription = HubSubscription(
                 session, subscription_row.pattern, subscription_row.group, *options
             )
-            page = (
+            retained_page = (
                 operation.subscribe.retained if operation.subscribe.HasField("retained") else None
             )
-            adding = state.subscriptions.add(new, operation.subscribe.retain_handling, page)
-            return {} if (yield from adding) else {"is_early": True}
+            add_work = state.subscriptions.add(
+                new_subscription, operation.subscribe.retain_handling, retained_page
+            )
+            return {} if (yield from add_work) else {"is_early": True}
         case "invite":
             session.guest_key = session.guest_key or state.rows.allocate_number()
             state.rows.save(session)
             return {"guest_key": session.guest_key}
-        case "unsubscribe" if known := session.subscriptions.get(
+        case "unsubscribe" if existing_subscription := session.subscriptions.get(
             (operation.unsubscribe.pattern, operation.unsubscribe.group)
         ):
-            yield from state.subscriptions.delete(known)
+            yield from state.subscriptions.delete(existing_subscription)
             return {"existed": True}
         case "leave":
             state.set_will(session, session.will if operation.leave.send_will else b"")

@@ -32,9 +32,11 @@ class HubParticipant:
         )
         calls.register("StageAtHub", pb.StageRequest, self._serve_stage_request)
 
-    async def _serve_stage_request(self, at: LocalPartition, request: pb.StageRequest) -> pb.Result:
-        hub = self._hub_runner.running_hub(at)
-        serial = await self._transactions.join(at, request.writer)
+    async def _serve_stage_request(
+        self, partition: LocalPartition, request: pb.StageRequest
+    ) -> pb.Result:
+        hub = self._hub_runner.running_hub(partition)
+        serial = await self._transactions.join(partition, request.writer)
         outcome = await hub.run_in_round(
             hub.state.transactions.stage(request, serial), confirms=True
         )
@@ -42,8 +44,8 @@ class HubParticipant:
             raise outcome
         return pb.Result(number=outcome)
 
-    async def apply_marker(self, at: LocalPartition, marker: MarkerRequest) -> None:
-        hub = self._hub_runner.running_hub(at)
+    async def apply_marker(self, partition: LocalPartition, marker: MarkerRequest) -> None:
+        hub = self._hub_runner.running_hub(partition)
         work = hub.state.transactions.end(
             marker.producer_id, marker.serial, commit=marker.committed
         )
@@ -51,7 +53,7 @@ class HubParticipant:
 
     def staged_transactions(self) -> Iterator[StagedTransaction]:
         for hub in self._hub_runner.hubs.values():
-            at = self._hub_runner.directory.known_partition_of(hub.number)
-            assert at is not None
+            partition = self._hub_runner.directory.known_partition_of(hub.number)
+            assert partition is not None
             for producer_id, (name, row) in hub.state.transactions.staged.items():
-                yield StagedTransaction(at, name, producer_id, row.serial)
+                yield StagedTransaction(partition, name, producer_id, row.serial)

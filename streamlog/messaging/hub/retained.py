@@ -37,13 +37,19 @@ class RetainedMessages:
 
         If the message does not fit into memory, raise HUB_FULL and keep the former one.
         """
-        old = self.get(new.vhost, new.key)
-        growth = new.message.size_bytes - (old.message.size_bytes if old else 0)
-        if growth > 0 and not self.memory.may_take(new.user, growth):
-            why = f"the retained messages have reached their limit of {self.memory.limit:,} bytes"
-            raise StreamlogError(Reason.HUB_FULL, why + self.memory.describe_user_share(new.user))
-        if old:
-            self.delete(old)
+        old_message = self.get(new.vhost, new.key)
+        growth_bytes = new.message.size_bytes - (
+            old_message.message.size_bytes if old_message else 0
+        )
+        if growth_bytes > 0 and not self.memory.may_take(new.user, growth_bytes):
+            error_message = (
+                f"the retained messages have reached their limit of {self.memory.limit:,} bytes"
+            )
+            raise StreamlogError(
+                Reason.HUB_FULL, error_message + self.memory.describe_user_share(new.user)
+            )
+        if old_message:
+            self.delete(old_message)
         self._rows.save(new)
         self.register_row(new)
 
@@ -64,49 +70,49 @@ class RetainedMessages:
         self._rows.delete(row)
 
     def matching(
-        self, vhost: str, pattern: str, after: str = ""
+        self, vhost: str, pattern: str, after_key: str = ""
     ) -> Iterator[HubRetainedMessage | None]:
-        """Yield the retained messages that match a pattern, starting behind the index key `after`.
+        """Yield the retained messages that match a pattern, starting behind `after_key`.
 
         None is yielded for each step without a match, so that the caller can let the event loop run.
         Only the last word of the pattern may be `#`. An index key has the form `.a.b.`.
         """
         if index := self.by_vhost.get(vhost):
-            yield from _match_below(index, ".", pattern.split("."), after)
+            yield from _match_below(index, ".", pattern.split("."), after_key)
 
     def read_page(self, request: pb.ReadRetainedRequest) -> HubWork[pb.RetainedPage]:
         """Return the next page of retained messages for a new subscription at another hub."""
         page = pb.RetainedPage(position=self._rows.position)
-        room = PAGE_BYTES
-        for each in self.matching(request.vhost, request.pattern, request.after):
+        remaining_bytes = PAGE_BYTES
+        for retained_row in self.matching(request.vhost, request.pattern, request.after):
             yield
-            if each is None:
+            if retained_row is None:
                 continue
-            if room <= 0:
+            if remaining_bytes <= 0:
                 page.after = f".{page.rows[-1].key}."
                 break
-            message = each.message
-            room = room - each.message.size_bytes
+            message = retained_row.message
+            remaining_bytes = remaining_bytes - retained_row.message.size_bytes
             page.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
-            page.rows.add(key=each.key, qos=each.qos, message=message.number)
+            page.rows.add(key=retained_row.key, qos=retained_row.qos, message=message.number)
         return page
 
 
 def _match_below(
-    index: SortedDict[str, HubRetainedMessage], prefix: str, words: list[str], after: str
+    index: SortedDict[str, HubRetainedMessage], prefix: str, words: list[str], after_key: str
 ) -> Iterator[HubRetainedMessage | None]:
     """Yield the retained messages whose index keys are `prefix` followed by a match of `words`."""
     end = prefix[:-1] + "/"
     if not words:
-        yield index.get(prefix) if prefix > after else None
+        yield index.get(prefix) if prefix > after_key else None
     elif words[0] == "#":
-        yield from map(index.get, index.irange(max(prefix, after + "\0"), end, (True, False)))
+        yield from map(index.get, index.irange(max(prefix, after_key + "\0"), end, (True, False)))
     elif words[0] != "*":
-        yield from _match_below(index, f"{prefix}{words[0]}.", words[1:], after)
+        yield from _match_below(index, f"{prefix}{words[0]}.", words[1:], after_key)
     else:
-        start = max(prefix, after)
+        start = max(prefix, after_key)
         while key := next(index.irange(start, end, (False, False)), None):
             level = key[: key.index(".", len(prefix))]
-            yield from _match_below(index, level + ".", words[1:], after)
+            yield from _match_below(index, level + ".", words[1:], after_key)
             yield None
             start = level + "/"

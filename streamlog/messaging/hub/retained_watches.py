@@ -47,12 +47,16 @@ class RetainedWatches:
         self._patterns_by_session.setdefault(session, {})[pattern] = None
 
     def record_update(
-        self, routes: Iterable[RouteKey], key: str, position: int, new: HubRetainedMessage | None
+        self,
+        routes: Iterable[RouteKey],
+        key: str,
+        position: int,
+        retained_message: HubRetainedMessage | None,
     ) -> None:
         """Record a new or deleted retained message for the starting subscriptions to these patterns."""
         for route in routes:
-            for noted in self.by_route.get(route, {}).values():
-                noted[key] = position, new
+            for updates_by_key in self.by_route.get(route, {}).values():
+                updates_by_key[key] = position, retained_message
 
     def merge_with_page(
         self, session: HubSession, pattern: str, page: pb.RetainedPage
@@ -62,10 +66,14 @@ class RetainedWatches:
         Raise LEADER_NOT_AVAILABLE if the recording of changes for this subscription was lost in a
         failover.
         """
-        if (noted := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
+        if (updates_by_key := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
             raise leader_unavailable_error("the session's hub has changed during the subscription")
-        newer = {key: each for key, (at, each) in noted.items() if not 0 < at <= page.position}
-        found = [
+        newer_messages_by_key = {
+            key: retained_message
+            for key, (update_position, retained_message) in updates_by_key.items()
+            if not 0 < update_position <= page.position
+        }
+        page_messages = [
             HubRetainedMessage(
                 session.vhost,
                 row.key,
@@ -74,17 +82,21 @@ class RetainedWatches:
                 row.qos,
             )
             for row, message in zip(page.rows, page.messages, strict=True)
-            if row.key not in newer
+            if row.key not in newer_messages_by_key
         ]
-        return found if page.after else [*found, *filter(None, newer.values())]
+        return (
+            page_messages
+            if page.after
+            else [*page_messages, *filter(None, newer_messages_by_key.values())]
+        )
 
-    def _deduplicate(self, number: int, new: HubMessage) -> HubMessage:
-        """Return the stored copy of a fetched retained message if this hub has one, or else `new`."""
-        known = self._fetched_messages.get(number)
-        if known and self._rows.by_number.get(known.number) is known:
-            return known
-        self._fetched_messages[number] = new
-        return new
+    def _deduplicate(self, message_number: int, fetched_message: HubMessage) -> HubMessage:
+        """Return the stored copy of a fetched retained message if this hub has one, or else `fetched_message`."""
+        cached_message = self._fetched_messages.get(message_number)
+        if cached_message and self._rows.by_number.get(cached_message.number) is cached_message:
+            return cached_message
+        self._fetched_messages[message_number] = fetched_message
+        return fetched_message
 
     def end(self, session: HubSession, pattern: str | None = None) -> list[RouteKey]:
         """Stop recording retained messages for one of a session's patterns, or for all of them.
@@ -92,7 +104,11 @@ class RetainedWatches:
         Return the virtual host and the pattern of each recording that has ended.
         """
         patterns = self._patterns_by_session.get(session, {})
-        routes = [(session.vhost, each) for each in patterns if pattern in (None, each)]
+        routes = [
+            (session.vhost, watched_pattern)
+            for watched_pattern in patterns
+            if pattern in (None, watched_pattern)
+        ]
         for route in routes:
             del self.by_route[route][session], patterns[route[1]]
             if not self.by_route[route]:
@@ -105,9 +121,9 @@ class RetainedWatches:
         """Remove the cached retained messages that no subscriber's backlog holds any longer."""
         if self._fetched_messages:
             rows = self._rows.by_number
-            held = [
-                each
-                for each in self._fetched_messages.items()
-                if rows.get(each[1].number) is each[1]
+            used_entries = [
+                cache_entry
+                for cache_entry in self._fetched_messages.items()
+                if rows.get(cache_entry[1].number) is cache_entry[1]
             ]
-            self._fetched_messages = dict(held[-FETCHED_MESSAGES_MAX:])
+            self._fetched_messages = dict(used_entries[-FETCHED_MESSAGES_MAX:])

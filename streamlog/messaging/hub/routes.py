@@ -73,14 +73,14 @@ class HubRoutes:
 
     def schedule_removal(self, routes: Iterable[RouteKey], now_ms: int) -> None:
         """Delete these bindings after UNUSED_ROUTE_KEPT_MS, unless they have a subscription by then."""
-        for each in routes:
-            self._unused_since_ms[each] = now_ms
-            self._unused_since_ms.move_to_end(each)
+        for route in routes:
+            self._unused_since_ms[route] = now_ms
+            self._unused_since_ms.move_to_end(route)
 
     def forget_vhost(self, vhost: str) -> None:
         """Forget the bindings of a deleted virtual host, which the catalog has already removed."""
         self._declared_routes = {
-            key: each for key, each in self._declared_routes.items() if key[0] != vhost
+            key: refusal for key, refusal in self._declared_routes.items() if key[0] != vhost
         }
 
     def expire_unused(self, now_ms: int) -> None:
@@ -101,13 +101,16 @@ class HubRoutes:
 
         Call `report_outcome` for each of them before calling this again.
         """
-        deleted = [(pb.ACTION_DELETE, each, "") for each in islice(self._to_delete, COMMANDS_MAX)]
-        wanted = [
-            (pb.ACTION_DECLARE, *each) for each in islice(self.to_declare.items(), COMMANDS_MAX)
+        deletions = [
+            (pb.ACTION_DELETE, route, "") for route in islice(self._to_delete, COMMANDS_MAX)
+        ]
+        declarations = [
+            (pb.ACTION_DECLARE, *route_and_user)
+            for route_and_user in islice(self.to_declare.items(), COMMANDS_MAX)
         ]
         return [
             (action, self._binding_template._replace(vhost=vhost, key=pattern, owner=user))
-            for action, (vhost, pattern), user in deleted + wanted
+            for action, (vhost, pattern), user in deletions + declarations
         ]
 
     def report_outcome(

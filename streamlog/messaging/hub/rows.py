@@ -305,7 +305,7 @@ class HubRows:
         self.edit_count = self.changed_bytes = 0
         self.now_ms = now_ms
         """The wall-clock time of the current round."""
-        self.is_spread = any(isinstance(each, SpreadMarker) for each in self.by_number.values())
+        self.is_spread = any(isinstance(row, SpreadMarker) for row in self.by_number.values())
 
     @property
     def position(self) -> int:
@@ -388,24 +388,24 @@ class HubRows:
         The version of the rows rises only if one has changed.
         """
         change = catalog_pb2.Change()
-        changed = self._changed
+        changed_row_numbers = self._changed
         self._changed = {}
         change.rows.previous = self._version
         self.changed_bytes = 0
-        if changed:
+        if changed_row_numbers:
             self._version = self._last_number = self._last_number + 1
         change.rows.version = self._version
-        change.rows.numbers.extend(changed)
-        for row in map(self.by_number.get, changed):
+        change.rows.numbers.extend(changed_row_numbers)
+        for row in map(self.by_number.get, changed_row_numbers):
             change.rows.values.append(b"" if row is None else _encode_row(row))
             yield
         return change
 
     def _decode_row(self, number: int, data: bytes) -> HubRow:
-        parsed = rows_pb2.Row.FromString(data)
-        if (kind := parsed.WhichOneof("kind")) is None:
+        row_proto = rows_pb2.Row.FromString(data)
+        if (kind := row_proto.WhichOneof("kind")) is None:
             raise ValueError("the messaging hub has a row that only a newer release knows")
-        fields = getattr(parsed, kind)
+        fields = getattr(row_proto, kind)
         values = dict[str, Any]()
         for name in _STORED_FIELDS[_CLASS_BY_KIND[kind]][1]:
             value = getattr(fields, name)
@@ -421,5 +421,9 @@ class HubRows:
 
 def _encode_row(row: HubRow) -> bytes:
     kind, names = _STORED_FIELDS[type(row)]
-    values = {n: v.number if n in _REFERENCE_FIELDS else v for n in names if (v := getattr(row, n))}
+    values = {
+        name: value.number if name in _REFERENCE_FIELDS else value
+        for name in names
+        if (value := getattr(row, name))
+    }
     return rows_pb2.Row(**{kind: values}).SerializeToString()

@@ -89,55 +89,67 @@ class HubRunner:
         self._permission_cache: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
         cluster.view.on_policy_changed(self._permission_cache.clear)
-        for each in replicas:
-            each.leader_tasks.append(self._run_hub)
+        for catalog_replicas in replicas:
+            catalog_replicas.leader_tasks.append(self._run_hub)
         mirror.watchers.append(self._on_catalog_change)
-        calls.register("TellHub", pb.TellRequest, lambda at, r: self.running_hub(at).apply_batch(r))
+        calls.register(
+            "TellHub",
+            pb.TellRequest,
+            lambda partition, request: self.running_hub(partition).apply_batch(request),
+        )
         calls.register(
             "ListenToHub",
             pb.ListenRequest,
-            lambda at, r: self.running_hub(at).poll_notifications(r),
+            lambda partition, request: self.running_hub(partition).poll_notifications(request),
         )
         calls.register("ReadRetained", pb.ReadRetainedRequest, self._serve_retained_page)
 
-    def running_hub(self, at: LocalPartition) -> Hub:
+    def running_hub(self, partition: LocalPartition) -> Hub:
         """Return a partition's hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
-        if (hub := self.hubs.get(self.directory.hub_number_of_partition(at))) is None:
+        if (hub := self.hubs.get(self.directory.hub_number_of_partition(partition))) is None:
             raise leader_unavailable_error("the messaging hub is starting")
         return hub
 
     async def _serve_retained_page(
-        self, at: LocalPartition, request: pb.ReadRetainedRequest
+        self, partition: LocalPartition, request: pb.ReadRetainedRequest
     ) -> pb.RetainedPage:
-        hub = self.running_hub(at)
+        hub = self.running_hub(partition)
         return await hub.run_in_round(hub.state.retained.read_page(request), confirms=True)
 
     async def _run_hub(self, replica: CatalogReplica) -> None:
         """Load a hub's state and run the hub, for as long as this node leads its partition."""
         mirror = self._mirror
-        stored = replica.state
-        number = replica.hub
-        parts = stored, replica.next_version_min, self._clock.wall_ms(), number
-        state = await self._worker.run(lambda: HubState(HubRows(*parts), self))
+        catalog_state = replica.state
+        hub_number = replica.hub
+        row_arguments = catalog_state, replica.next_version_min, self._clock.wall_ms(), hub_number
+        state = await self._worker.run(lambda: HubState(HubRows(*row_arguments), self))
         await mirror.changes.wait_until(
-            lambda: mirror.is_current and mirror.version >= stored.version
+            lambda: mirror.is_current and mirror.version >= catalog_state.version
         )
         epochs = ProducerEpochs(self._cluster)  # The node's shared epochs would overtake the hub's.
-        ways = self._destinations, self._hub_clients, epochs
-        hub = self.hubs[number] = Hub(
-            state, replica, mirror, *ways, self._clock, self._mailbox_log_of(number), self
+        hub_dependencies = self._destinations, self._hub_clients, epochs
+        hub = self.hubs[hub_number] = Hub(
+            state,
+            replica,
+            mirror,
+            *hub_dependencies,
+            self._clock,
+            self._mailbox_log_of(hub_number),
+            self,
         )
         try:
             await hub.run(self.background_tasks)
         finally:
-            if self.hubs.get(number) is hub:
-                del self.hubs[number]
+            if self.hubs.get(hub_number) is hub:
+                del self.hubs[hub_number]
 
-    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
-        if isinstance(old, CatalogVirtualHost) and new is None:
+    def _on_catalog_change(
+        self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
+    ) -> None:
+        if isinstance(old_entry, CatalogVirtualHost) and new_entry is None:
             for hub in self.hubs.values():
                 if hub.state.send_queues:
-                    hub.deleted_vhosts[old.name] = None
+                    hub.deleted_vhosts[old_entry.name] = None
 
     # The services for the hub.
 
@@ -152,10 +164,12 @@ class HubRunner:
         if key not in self._permission_cache:
             if len(self._permission_cache) >= CACHED_DECISIONS_MAX:
                 self._permission_cache.clear()
-            owned = CatalogQueue(session.vhost, "", owner=session.user, owner_roles=session.roles)
+            placeholder_queue = CatalogQueue(
+                session.vhost, "", owner=session.user, owner_roles=session.roles
+            )
             try:
                 check_owner_permission(
-                    self._view, owned, "take from", BINDING_KEY, subscription.pattern
+                    self._view, placeholder_queue, "take from", BINDING_KEY, subscription.pattern
                 )
             except StreamlogError:
                 self._permission_cache[key] = False
@@ -168,12 +182,12 @@ class HubRunner:
         keeps in reserve.
         """
         if (
-            node := self._mirror.caller.node
+            full_node_id := self._mirror.caller.node
             if self._disk_space.is_full
             else self._node_with_blocking_full_disk(hub)
         ):
-            why = f"the disk of node {node}, which keeps the sessions, is full"
-            raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
+            error_message = f"the disk of node {full_node_id}, which keeps the sessions, is full"
+            raise StreamlogError(Reason.HUB_FULL, error_message, retry_after_ms=1_000)
 
     def _node_with_blocking_full_disk(self, hub: int) -> int:
         """Return the id of a node whose full disk keeps a majority of the hub's replicas from writing.
@@ -181,23 +195,23 @@ class HubRunner:
         Return 0 if a majority has free space.
         """
         mirror = self._mirror
-        at = self.directory.known_partition_of(hub) if mirror.full_nodes else None
-        if not (partition := at and self._view.partition(*at)):
+        partition_id = self.directory.known_partition_of(hub) if mirror.full_nodes else None
+        if not (partition := partition_id and self._view.partition(*partition_id)):
             return 0
-        nodes = partition.node_ids  # This node has room, whatever it has last reported.
-        others = [each for each in nodes if each != mirror.caller.node]
-        if 2 * (1 + len(mirror.nodes_with_disk_space.intersection(others))) > len(nodes):
+        node_ids = partition.node_ids  # This node has room, whatever it has last reported.
+        other_node_ids = [node_id for node_id in node_ids if node_id != mirror.caller.node]
+        if 2 * (1 + len(mirror.nodes_with_disk_space.intersection(other_node_ids))) > len(node_ids):
             return 0
-        return next((each for each in others if each in mirror.full_nodes), 0)
+        return next((node_id for node_id in other_node_ids if node_id in mirror.full_nodes), 0)
 
     def check_may_publish(self, session: HubSession, key: str) -> None:
         check_user_may_send_to_key(self._view, session.vhost, session.user, session.roles, key)
 
-    def check_destination(self, to: CatalogBinding) -> None:
-        check_destination(self._view, to)
+    def check_destination(self, binding: CatalogBinding) -> None:
+        check_destination(self._view, binding)
 
-    def on_refused(self, to: CatalogBinding, error: StreamlogError) -> None:
-        self._destinations.report_refusal(to, 1, error)
+    def on_refused(self, binding: CatalogBinding, error: StreamlogError) -> None:
+        self._destinations.report_refusal(binding, 1, error)
 
     def mailbox_limits(self) -> MailboxLimits:
         now = self._settings.current

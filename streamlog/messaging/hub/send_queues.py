@@ -62,21 +62,26 @@ class NodeSendQueue:
 
     def drop_qos_deliveries(self) -> None:
         """Forget the QoS 1 and 2 deliveries, because they are about to be sent again in order."""
-        self._notifications = deque(each for each in self._notifications if not each[2].get("copy"))
+        self._notifications = deque(
+            notification for notification in self._notifications if not notification[2].get("copy")
+        )
         self._size_bytes = sum([size for _, size, _ in self._notifications])
         self.committed_count = 0
 
     def take_response(self) -> pb.ListenResponse:
         """Remove the next committed notifications, and return them as one response."""
         response = pb.ListenResponse()
-        room = RESPONSE_BYTES_MAX
+        remaining_bytes = RESPONSE_BYTES_MAX
         positions: dict[HubMessage | None, int] = {None: 0}
         for _ in range(min(self.committed_count, RESPONSE_NOTIFICATIONS_MAX)):
             message, size_bytes, fields = self._notifications[0]
             if message and message not in positions:
-                if room <= 0:
+                if remaining_bytes <= 0:
                     break
-                positions[message], room = len(positions), room - len(message.record)
+                positions[message], remaining_bytes = (
+                    len(positions),
+                    remaining_bytes - len(message.record),
+                )
                 response.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
             response.notices.add(message=positions[message], **fields)
             self._notifications.popleft()

@@ -77,8 +77,8 @@ class HubState:
 
         It need not if it has only passed on QoS 0 messages, which a deposed hub may do.
         """
-        for each in rows.by_number.values():
-            self.register_row(each)
+        for row in rows.by_number.values():
+            self.register_row(row)
 
     def register_row(self, row: HubRow) -> None:
         """Add a stored object, such as a session or a subscription, to the hub's in-memory indexes.
@@ -117,10 +117,10 @@ class HubState:
 
     def find_session(self, name: SessionRow) -> HubSession | None:
         """Return the session with this virtual host, user and client id."""
-        found: HubSession | None = self.by_vhost.get(name.vhost, {}).get(
+        session: HubSession | None = self.by_vhost.get(name.vhost, {}).get(
             (name.user, name.client_id)
         )
-        return found
+        return session
 
     def connect(
         self, send_queue: NodeSendQueue, connection: int, request: pb.Connect
@@ -129,32 +129,37 @@ class HubState:
 
         Return the fields of the `pb.Result` for the connection's node. Raises StreamlogError.
         """
-        requested = request.session
+        requested_session = request.session
         rows = self.rows
         session = self.find_session(request.session)
         if request.is_spread:
             rows.mark_sessions_spread()
-        is_closed = rows.is_spread and rows.hub == CENTRAL_HUB and not requested.guest_key
+        is_closed = rows.is_spread and rows.hub == CENTRAL_HUB and not requested_session.guest_key
         if is_closed and (session is None or session.guest_key):
             return {"is_elsewhere": True, "existed": bool(self.session_count)}
-        why = f"another connection has taken over the client id {requested.client_id!r}"
-        taken_over = StreamlogError(Reason.SESSION_TAKEN_OVER, why)
+        error_message = (
+            f"another connection has taken over the client id {requested_session.client_id!r}"
+        )
+        takeover_error = StreamlogError(Reason.SESSION_TAKEN_OVER, error_message)
         requested_at_ms = rows.now_ms - request.waited_ms
         if session and (
-            requested.ticket < session.ticket
-            if requested.guest_key
+            requested_session.ticket < session.ticket
+            if requested_session.guest_key
             else connection < session.connection
             if session.member == send_queue.last_applied_batch.member
             else requested_at_ms < session.connected_at_ms <= rows.now_ms
         ):
-            raise taken_over  # The client gave up on this attempt, and has connected again.
-        growth = len(requested.will) // WILL_BYTES_PER_SLOT - (
+            raise takeover_error  # The client gave up on this attempt, and has connected again.
+        added_slot_count = len(requested_session.will) // WILL_BYTES_PER_SLOT - (
             len(session.will) // WILL_BYTES_PER_SLOT if session else -1
         )
-        if growth > 0 and not self.session_shares.may_take(requested.user, growth):
-            why = f"the session's partition has reached its limit of {self.session_shares.limit:,} client sessions"
+        if added_slot_count > 0 and not self.session_shares.may_take(
+            requested_session.user, added_slot_count
+        ):
+            error_message = f"the session's partition has reached its limit of {self.session_shares.limit:,} client sessions"
             raise StreamlogError(
-                Reason.HUB_FULL, why + self.session_shares.describe_user_share(requested.user)
+                Reason.HUB_FULL,
+                error_message + self.session_shares.describe_user_share(requested_session.user),
             )
         if (
             session
@@ -163,33 +168,38 @@ class HubState:
             and request.may_wait
             and request.waited_ms < TAKEOVER_WAIT_MS
         ):
-            self._close_connection(session, taken_over)
+            self._close_connection(session, takeover_error)
             return {"is_early": True}
         if session:
-            is_over = request.clean_start or requested.guest_key not in (0, session.guest_key)
-            yield from (self.end if is_over else self.disconnect)(session, taken_over)
+            is_over = request.clean_start or requested_session.guest_key not in (
+                0,
+                session.guest_key,
+            )
+            yield from (self.end if is_over else self.disconnect)(session, takeover_error)
         is_resumed = session is not None and session.number in rows.by_number
         if is_closed and not is_resumed:
             return {"is_elsewhere": True, "existed": bool(self.session_count)}
         if session is None or not is_resumed:
             rows.save(
                 session := HubSession(
-                    requested.vhost, requested.user, client_id=requested.client_id
+                    requested_session.vhost,
+                    requested_session.user,
+                    client_id=requested_session.client_id,
                 )
             )
             session.last_packet_id = 0
-            session.guest_key = requested.guest_key
+            session.guest_key = requested_session.guest_key
             self.register_row(session)
         session.member = send_queue.last_applied_batch.member
         session.connection = connection
         session.connected_at_ms = requested_at_ms
-        session.roles = tuple(requested.roles)
-        session.expiry_s = requested.expiry_s
-        session.receive_max = requested.receive_max
-        session.will_delay_s = requested.will_delay_s
+        session.roles = tuple(requested_session.roles)
+        session.expiry_s = requested_session.expiry_s
+        session.receive_max = requested_session.receive_max
+        session.will_delay_s = requested_session.will_delay_s
         send_queue.sessions[connection] = session
-        self.set_will(session, requested.will)
-        session.ticket = requested.ticket
+        self.set_will(session, requested_session.will)
+        session.ticket = requested_session.ticket
         rows.set_timer(session, 0)
         yield from self.mailboxes.send_waiting(session)
         return {
@@ -217,16 +227,16 @@ class HubState:
 
     # Disconnection, expiry and deletion.
 
-    def disconnect(self, session: HubSession, why: StreamlogError | None) -> HubWork[None]:
+    def disconnect(self, session: HubSession, error: StreamlogError | None) -> HubWork[None]:
         """Detach a session from its connection, if it has one.
 
         Publish the will if its delay has passed, and delete the session if its expiry interval has
         passed. Otherwise set a timer for those.
         """
-        self._detach_connection(session, why)
+        self._detach_connection(session, error)
         away_ms = max(0, self.rows.now_ms - session.left_at_ms)
         if away_ms >= 1_000 * session.expiry_s:
-            yield from self.end(session, why)
+            yield from self.end(session, error)
             return
         if away_ms >= 1_000 * session.will_delay_s:
             yield from self._publish_will(session)
@@ -251,12 +261,12 @@ class HubState:
         self.rows.delete(session)
         yield
 
-    def _detach_connection(self, session: HubSession, why: StreamlogError | None) -> None:
+    def _detach_connection(self, session: HubSession, error: StreamlogError | None) -> None:
         if not session.member:
             return
         del self.send_queues[session.member].sessions[session.connection]
-        if why:
-            self._close_connection(session, why)
+        if error:
+            self._close_connection(session, error)
         for receipt in list(session.qos2_receipts.values()):
             receipt.token = 0
             if receipt.packet_id > PACKET_ID_MAX:
@@ -270,9 +280,9 @@ class HubState:
         self.mailboxes.requeue_in_flight(session)
         self.rows.save(session)
 
-    def _close_connection(self, session: HubSession, why: StreamlogError) -> None:
+    def _close_connection(self, session: HubSession, error: StreamlogError) -> None:
         self.send_queues[session.member].add(
-            None, connection=session.connection, error=to_proto(why)
+            None, connection=session.connection, error=to_proto(error)
         )
 
     def _publish_will(self, session: HubSession) -> HubWork[None]:
@@ -312,32 +322,32 @@ class HubState:
 
         Stop early if `is_full` says that the hub's next commit is large enough. A later call continues.
         """
-        lost = leader_unavailable_error("this node was cut off from the cluster")
+        cut_off_error = leader_unavailable_error("this node was cut off from the cluster")
         for session in list(self.send_queues[member].sessions.values()):
             if is_full():
                 return
-            yield from self.disconnect(session, lost)
-        if (sender := self.send_queues.pop(member).last_applied_batch).number:
-            self.send_queues.last_batches_of_departed[member] = sender
-            self.rows.set_timer(sender, self.rows.now_ms + FORMER_BATCH_KEPT_MS)
+            yield from self.disconnect(session, cut_off_error)
+        if (last_batch := self.send_queues.pop(member).last_applied_batch).number:
+            self.send_queues.last_batches_of_departed[member] = last_batch
+            self.rows.set_timer(last_batch, self.rows.now_ms + FORMER_BATCH_KEPT_MS)
 
     def remove_user(self, user: str) -> HubWork[None]:
         """Delete the sessions of a deleted user, without publishing their wills."""
-        why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
+        error = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
         for sessions in list(self.by_vhost.values()):
             for key in list(sessions.irange((user, ""), (f"{user}\0", ""), (True, False))):
                 self.set_will(sessions[key], b"")
-                yield from self.end(sessions[key], why)
+                yield from self.end(sessions[key], error)
 
     def remove_vhost(self, vhost: str) -> HubWork[None]:
         """Delete the sessions and the retained messages of a deleted virtual host."""
-        deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")
+        deletion_error = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")
         self.subscriptions.routes.forget_vhost(vhost)
         for session in list(self.by_vhost.get(vhost, {}).values()):
             self.set_will(session, b"")
-            yield from self.end(session, deleted)
-        for retained in list(filter(None, self.retained.matching(vhost, "#"))):
-            self.retained.delete(retained)
+            yield from self.end(session, deletion_error)
+        for retained_message in list(filter(None, self.retained.matching(vhost, "#"))):
+            self.retained.delete(retained_message)
             yield
 
 

@@ -101,32 +101,36 @@ class MailboxLog:
             request = AppendRequest(
                 producer_id=producer_id, epoch=epoch, records={"records": batch}
             )
-            stored = await self.topic_access.append_with_offset(await self.partition(), request)
+            response = await self.topic_access.append_with_offset(await self.partition(), request)
         self._failures_in_a_row = 0
-        return range(stored.base_offset, stored.base_offset + len(batch))
+        return range(response.base_offset, response.base_offset + len(batch))
 
     async def read(self, offsets: Iterable[int]) -> dict[int, Record]:
         """Return the records at these offsets, leaving out any that no longer exist."""
-        at = await self.partition()
-        runs = list[list[int]]()
-        found = dict[int, Record]()
-        bounds = await self.topic_access.bounds(at)
-        for offset in sorted({each for each in offsets if bounds.start <= each < bounds.end}):
-            if runs and sum(runs[-1]) == offset:
-                runs[-1][1] += 1
+        partition_id = await self.partition()
+        offset_runs = list[list[int]]()
+        records_by_offset = dict[int, Record]()
+        bounds = await self.topic_access.bounds(partition_id)
+        for offset in sorted({offset for offset in offsets if bounds.start <= offset < bounds.end}):
+            if offset_runs and sum(offset_runs[-1]) == offset:
+                offset_runs[-1][1] += 1
             else:
-                runs.append([offset, 1])
+                offset_runs.append([offset, 1])
         try:
-            for first, length in runs:
+            for first_offset, length in offset_runs:
                 (parts,) = await self.topic_access.read_records(
-                    [MessageRange(*at, first, 0, 0, 0, 0, 0, length)]
+                    [MessageRange(*partition_id, first_offset, 0, 0, 0, 0, 0, length)]
                 )
-                found |= {first + index: record for index, (record, _) in enumerate_records(parts)}
+                records_by_offset |= {
+                    first_offset + index: record for index, (record, _) in enumerate_records(parts)
+                }
                 await asyncio.sleep(0)
         finally:
-            self.topic_access.evict(at)  # Each record is read once, and would only displace others.
+            self.topic_access.evict(
+                partition_id
+            )  # Each record is read once, and would only displace others.
         self._failures_in_a_row = 0
-        return found
+        return records_by_offset
 
     async def back_off(self, error: StreamlogError) -> None:
         """Wait before the next attempt. Failures that outlast an election are logged."""
@@ -195,15 +199,18 @@ class MailboxSpiller:
             self._hub.changes.notify()
 
     async def _write_all(self) -> None:
-        remaining = deque(self._mailboxes.non_empty)
+        remaining_mailboxes = deque(self._mailboxes.non_empty)
         memory = self._mailboxes.memory
-        while remaining:
+        while remaining_mailboxes:
             self._check_disk()
             mailboxes, messages = await self._hub.run_in_round(
-                self._chunk_packer.take_unwritten_messages(remaining)
+                self._chunk_packer.take_unwritten_messages(remaining_mailboxes)
             )
             self._write_counter += 1
-            records = (to_mailbox_record(m.number, m.record, m.expires_at_ms) for m in messages)
+            records = (
+                to_mailbox_record(message.number, message.record, message.expires_at_ms)
+                for message in messages
+            )
             for message, offset in zip(messages, await self._log.write(records), strict=True):
                 message.offset = offset
                 message.is_counted_on_disk = False
@@ -218,7 +225,9 @@ class MailboxSpiller:
                 await asyncio.sleep(RETRY_S if self._mailboxes.chunks_to_read else 0)
                 continue
             try:
-                records = await self._log.read(e.offset for each in chunks.values() for e in each)
+                records = await self._log.read(
+                    entry.offset for entries in chunks.values() for entry in entries
+                )
                 await self._hub.run_in_round(self._chunk_packer.unpack(chunks, records))
             except StreamlogError as error:
                 await self._log.back_off(error)
@@ -229,30 +238,30 @@ class MailboxSpiller:
         Records from the last TRIM_INTERVAL_S are kept, because the chunks that refer to them may not be
         committed yet.
         """
-        end = 0
-        writes = 0
+        end_offset = 0
+        last_write_counter = 0
         log = self._log
         while True:
             await self._hub.changes.wait_until(lambda: self._write_counter and log.exists)
             await asyncio.sleep(TRIM_INTERVAL_S)
             with suppress(StreamlogError):
-                await self._trim(end)
+                await self._trim(end_offset)
                 if (
-                    writes == self._write_counter
+                    last_write_counter == self._write_counter
                     and not self._mailboxes.chunks
-                    and self._trimmed_to_offset >= end
+                    and self._trimmed_to_offset >= end_offset
                 ):
                     self._write_counter = 0
-                writes = self._write_counter
+                last_write_counter = self._write_counter
                 bounds = await log.topic_access.bounds(await log.partition())
-                end = bounds.end
-                moved = dict[int, int]()
+                end_offset = bounds.end
+                new_offsets_by_old = dict[int, int]()
                 while self._has_too_much_garbage(bounds.size_bytes) and (
-                    chunks := self._chunk_packer.oldest_chunks(end)
+                    chunks := self._chunk_packer.oldest_chunks(end_offset)
                 ):
                     self._check_disk()
-                    await self._rewrite_chunks(chunks, moved, end)
-                    await self._trim(end)
+                    await self._rewrite_chunks(chunks, new_offsets_by_old, end_offset)
+                    await self._trim(end_offset)
                     bounds = await log.topic_access.bounds(await log.partition())
 
     def _has_too_much_garbage(self, size_bytes: int) -> bool:
@@ -273,32 +282,44 @@ class MailboxSpiller:
             self._trimmed_to_offset = start
 
     async def _rewrite_chunks(
-        self, chunks: list[MailboxChunk], moved: dict[int, int], end: int
+        self, chunks: list[MailboxChunk], new_offsets_by_old: dict[int, int], end_offset: int
     ) -> None:
         """Copy the messages of old chunks to the end of `__mailboxes`, so that its start can be trimmed.
 
-        `moved` maps the old offsets of the messages that were already copied to their new ones.
+        `new_offsets_by_old` maps the old offsets of the messages that were already copied to their new ones.
         """
-        if len(moved) > MOVED_OFFSETS_MAX:
-            moved.clear()
-        indexes = [decode_index(each.index) for each in chunks]
+        if len(new_offsets_by_old) > MOVED_OFFSETS_MAX:
+            new_offsets_by_old.clear()
+        indexes = [decode_index(chunk.index) for chunk in chunks]
         records = await self._log.read(
-            e.offset for each in indexes for e in each if e.offset not in moved
+            entry.offset
+            for entries in indexes
+            for entry in entries
+            if entry.offset not in new_offsets_by_old
         )
-        moved |= zip(records, await self._log.write(records.values()), strict=True)
-        await self._hub.run_in_round(self._relocate_chunks(chunks, indexes, records, moved, end))
+        new_offsets_by_old |= zip(records, await self._log.write(records.values()), strict=True)
+        await self._hub.run_in_round(
+            self._relocate_chunks(chunks, indexes, records, new_offsets_by_old, end_offset)
+        )
 
     def _relocate_chunks(
         self,
         chunks: list[MailboxChunk],
         indexes: list[list[ChunkEntry]],
-        written: dict[int, Record],
-        moved: dict[int, int],
-        end: int,
+        records_by_old_offset: dict[int, Record],
+        new_offsets_by_old: dict[int, int],
+        end_offset: int,
     ) -> HubWork[None]:
         for chunk, entries in zip(chunks, indexes, strict=True):
-            own = filter(None, [written.pop(each.offset, None) for each in entries])
-            disk_bytes = sum([len(each.value) + RECORD_OVERHEAD_BYTES for each in own])
+            chunk_records = filter(
+                None, [records_by_old_offset.pop(entry.offset, None) for entry in entries]
+            )
+            disk_bytes = sum(
+                [len(record.value) + RECORD_OVERHEAD_BYTES for record in chunk_records]
+            )
             # A lost record gets the offset of another one, whose key shows the loss.
-            renewed = [each._replace(offset=moved.get(each.offset, end)) for each in entries]
-            yield from self._chunk_packer.update_chunk_offsets(chunk, renewed, disk_bytes)
+            relocated_entries = [
+                entry._replace(offset=new_offsets_by_old.get(entry.offset, end_offset))
+                for entry in entries
+            ]
+            yield from self._chunk_packer.update_chunk_offsets(chunk, relocated_entries, disk_bytes)

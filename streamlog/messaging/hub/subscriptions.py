@@ -71,10 +71,10 @@ class HubServices(mailboxes.MailboxServices, Protocol):
     def check_may_publish(self, session: HubSession, key: str) -> None:
         """Raise PERMISSION_DENIED unless the session's user may still publish to a routing key."""
 
-    def check_destination(self, to: CatalogBinding) -> None:
+    def check_destination(self, binding: CatalogBinding) -> None:
         """Raise StreamlogError if a binding leads to a topic in which it may not store messages."""
 
-    def on_refused(self, to: CatalogBinding, error: StreamlogError) -> None:
+    def on_refused(self, binding: CatalogBinding, error: StreamlogError) -> None:
         """Count and log that a destination has refused a message."""
 
 
@@ -120,81 +120,96 @@ class HubSubscriptions:
         and call again with that `page`. Any StreamlogError is raised before anything has changed.
         """
         session = new.session
-        if not (known := session.subscriptions.get((new.pattern, new.group))):
+        if not (existing_subscription := session.subscriptions.get((new.pattern, new.group))):
             self._check_may_add(new)
-        retained: Iterable[HubRetainedMessage | None] = ()
-        if not new.group and (retain_handling == 0 or (retain_handling == 1 and not known)):
+        retained_messages: Iterable[HubRetainedMessage | None] = ()
+        if not new.group and (
+            retain_handling == 0 or (retain_handling == 1 and not existing_subscription)
+        ):
             if self._rows.hub == CENTRAL_HUB:
-                retained = self.retained.matching(session.vhost, new.pattern)
+                retained_messages = self.retained.matching(session.vhost, new.pattern)
             elif page is None:
                 self.retained_watches.begin(session, new.pattern)
                 return False
             else:
-                retained = self.retained_watches.merge_with_page(session, new.pattern, page)
+                retained_messages = self.retained_watches.merge_with_page(
+                    session, new.pattern, page
+                )
                 new.retained_position = page.position
         if is_complete := not (page and page.after):
-            self._save_subscription(new, known)
+            self._save_subscription(new, existing_subscription)
             self.retained_watches.end(session, new.pattern)
         yield from (
             self.mailboxes.send_waiting(session)
             if new.group
-            else self._send_retained(new, retained)
+            else self._send_retained(new, retained_messages)
         )
         return is_complete
 
-    def _save_subscription(self, new: HubSubscription, known: HubSubscription | None) -> None:
-        session = new.session
-        if known:
-            known.qos = new.qos
-            known.no_local = new.no_local
-            known.identifier = new.identifier
-            known.retain_as_published = new.retain_as_published
-            self._rows.save(known)
+    def _save_subscription(
+        self, subscription: HubSubscription, existing_subscription: HubSubscription | None
+    ) -> None:
+        session = subscription.session
+        if existing_subscription:
+            existing_subscription.qos = subscription.qos
+            existing_subscription.no_local = subscription.no_local
+            existing_subscription.identifier = subscription.identifier
+            existing_subscription.retain_as_published = subscription.retain_as_published
+            self._rows.save(existing_subscription)
             return
-        if new.group and (session.vhost, new.pattern, new.group) not in self.shared:
+        if (
+            subscription.group
+            and (session.vhost, subscription.pattern, subscription.group) not in self.shared
+        ):
             group = SharedSubscription(
-                session.vhost, session.user, name=new.group, pattern=new.pattern
+                session.vhost, session.user, name=subscription.group, pattern=subscription.pattern
             )
             self._rows.save(group)
             self.register_row(group)
-        self._rows.save(new)
-        self.register_row(new)
+        self._rows.save(subscription)
+        self.register_row(subscription)
 
-    def _check_may_add(self, new: HubSubscription) -> None:
-        session = new.session
+    def _check_may_add(self, subscription: HubSubscription) -> None:
+        session = subscription.session
         if len(session.subscriptions) >= SESSION_SUBSCRIPTIONS_MAX:
-            why = f"a session can have at most {SESSION_SUBSCRIPTIONS_MAX:,} subscriptions"
-            raise StreamlogError(Reason.HUB_FULL, why)
-        group = self.shared.get((session.vhost, new.pattern, new.group))
+            error_message = (
+                f"a session can have at most {SESSION_SUBSCRIPTIONS_MAX:,} subscriptions"
+            )
+            raise StreamlogError(Reason.HUB_FULL, error_message)
+        group = self.shared.get((session.vhost, subscription.pattern, subscription.group))
         if (
-            new.group
+            subscription.group
             and max(len(session.shared_subscriptions), len(group.members if group else ()))
             >= SHARED_MEMBERS_MAX
         ):
-            why = f"a shared subscription can have {SHARED_MEMBERS_MAX:,} members, and a session can join as many"
-            raise StreamlogError(Reason.HUB_FULL, why)
+            error_message = f"a shared subscription can have {SHARED_MEMBERS_MAX:,} members, and a session can join as many"
+            raise StreamlogError(Reason.HUB_FULL, error_message)
         if not self.shares.may_take(session.user):
-            why = f"the session's partition has reached its limit of {self.shares.limit:,} subscriptions"
+            error_message = f"the session's partition has reached its limit of {self.shares.limit:,} subscriptions"
             raise StreamlogError(
-                Reason.HUB_FULL, why + self.shares.describe_user_share(session.user)
+                Reason.HUB_FULL, error_message + self.shares.describe_user_share(session.user)
             )
-        if not self._services.may_receive(new):
+        if not self._services.may_receive(subscription):
             raise leader_unavailable_error("the nodes do not agree on the user's permissions yet")
-        self.routes.require((session.vhost, new.pattern), session.user)
+        self.routes.require((session.vhost, subscription.pattern), session.user)
 
     def _send_retained(
-        self, to: HubSubscription, found: Iterable[HubRetainedMessage | None]
+        self, subscription: HubSubscription, retained_messages: Iterable[HubRetainedMessage | None]
     ) -> HubWork[None]:
-        for each in found:
+        for retained_message in retained_messages:
             if (
-                not each
-                or _excludes_system_key(to.pattern, each.key)
-                or 0 < each.message.expires_at_ms < self._rows.now_ms
+                not retained_message
+                or _excludes_system_key(subscription.pattern, retained_message.key)
+                or 0 < retained_message.message.expires_at_ms < self._rows.now_ms
             ):
                 yield
             else:
                 copy = MailboxCopy(
-                    to.session, each.message, min(each.qos, to.qos), True, to.identifiers
+                    subscription.session,
+                    retained_message.message,
+                    min(retained_message.qos, subscription.qos),
+                    True,
+                    subscription.identifiers,
                 )
                 yield from self.mailboxes.put(copy)
 
@@ -255,24 +270,24 @@ class HubSubscriptions:
         if qos and if_full == "refuse":
             self.mailboxes.check_room(copies)
         if retain:
-            new = HubRetainedMessage(vhost, key, user, message, qos) if body else None
-            self._update_retained(vhost, key, position, new)
+            retained_message = HubRetainedMessage(vhost, key, user, message, qos) if body else None
+            self._update_retained(vhost, key, position, retained_message)
         for copy in copies:
             if copy.qos or not is_repeated:
                 yield from self.mailboxes.put(copy, is_checked=if_full != "drop")
         return qos
 
     def _update_retained(
-        self, vhost: str, key: str, position: int, new: HubRetainedMessage | None
+        self, vhost: str, key: str, position: int, retained_message: HubRetainedMessage | None
     ) -> None:
         if self._rows.hub != CENTRAL_HUB:
             if self.retained_watches.by_route:
-                routes = [(vhost, each.key) for each in self.matching_routes(vhost, key)]
-                self.retained_watches.record_update(routes, key, position, new)
-        elif new:
-            self.retained.put(new)
-        elif old := self.retained.get(vhost, key):
-            self.retained.delete(old)
+                routes = [(vhost, binding.key) for binding in self.matching_routes(vhost, key)]
+                self.retained_watches.record_update(routes, key, position, retained_message)
+        elif retained_message:
+            self.retained.put(retained_message)
+        elif old_message := self.retained.get(vhost, key):
+            self.retained.delete(old_message)
 
     def check_room(self, vhost: str, user: str, data: bytes) -> HubWork[None]:
         """Raise HUB_FULL if a full subscriber would refuse a serialized record."""
@@ -290,44 +305,44 @@ class HubSubscriptions:
         qos = int(properties.get("qos", 1))
         retain = bool(properties.get("retain"))
         copies: dict[HubSession | SharedSubscription, MailboxCopy] = {}
-        for each in self._matching_subscriptions(vhost, key):
+        for subscription in self._matching_subscriptions(vhost, key):
             yield
-            if isinstance(each, SharedSubscription):
-                copies[each] = MailboxCopy(each, message, qos, retain)
+            if isinstance(subscription, SharedSubscription):
+                copies[subscription] = MailboxCopy(subscription, message, qos, retain)
                 continue
-            to = each.session
-            is_own = each.no_local and (to.user, to.client_id) == (
+            session = subscription.session
+            is_own = subscription.no_local and (session.user, session.client_id) == (
                 user,
                 properties.get("client_id"),
             )
             if not (
-                is_own or 0 < message.central_position <= each.retained_position
-            ) and self._services.may_receive(each):
+                is_own or 0 < message.central_position <= subscription.retained_position
+            ) and self._services.may_receive(subscription):
                 # Overlapping subscriptions get one copy, with the highest of their QoS.
-                copy = copies.setdefault(to, MailboxCopy(to, message, 0, False))
-                copy.qos = max(copy.qos, min(qos, each.qos))
-                copy.retain |= retain and each.retain_as_published
-                copy.identifiers += each.identifiers
+                copy = copies.setdefault(session, MailboxCopy(session, message, 0, False))
+                copy.qos = max(copy.qos, min(qos, subscription.qos))
+                copy.retain |= retain and subscription.retain_as_published
+                copy.identifiers += subscription.identifiers
         return list(copies.values())
 
     def _matching_subscriptions(
         self, vhost: str, key: str
     ) -> list[HubSubscription | SharedSubscription]:
         return [
-            each
+            subscription
             for route in self.matching_routes(vhost, key)
             if hub_of_destination(route) == self._rows.hub
-            for each in self.by_route.get((vhost, route.key), ())
+            for subscription in self.by_route.get((vhost, route.key), ())
         ]
 
     def matching_routes(self, vhost: str, key: str) -> list[CatalogBinding]:
         """Return the catalog bindings that lead a routing key to the subscribers of any hub."""
         matcher = self._services.topology.matchers.get((vhost, TOPIC_EXCHANGE))
-        found = matcher.match(key, {}) if matcher else ()
+        bindings = matcher.match(key, {}) if matcher else ()
         return [
-            each
-            for each in found
-            if each.kind == SUBSCRIBERS and not _excludes_system_key(each.key, key)
+            binding
+            for binding in bindings
+            if binding.kind == SUBSCRIBERS and not _excludes_system_key(binding.key, key)
         ]
 
 

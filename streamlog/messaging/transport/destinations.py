@@ -60,9 +60,9 @@ REFUSAL_MEMORY_MS: Final = 600_000
 _LOG = logging.getLogger(__name__)
 
 
-def destination_key(to: CatalogBinding) -> tuple[str, str, str]:
+def destination_key(binding: CatalogBinding) -> tuple[str, str, str]:
     """Return a key that is equal for all bindings with the same destination."""
-    return to.kind, "" if to.kind == TOPIC else to.vhost, to.destination
+    return binding.kind, "" if binding.kind == TOPIC else binding.vhost, binding.destination
 
 
 class DestinationWriters:
@@ -95,9 +95,11 @@ class DestinationWriters:
         self.ids = count(1)
         self._hub_clients = hub_clients
         self._relay = relay
-        sending = WriterResources(tasks, ByteBudget(SENDING_BYTES_MAX), WriterStartLimiter(tasks))
+        writer_resources = WriterResources(
+            tasks, ByteBudget(SENDING_BYTES_MAX), WriterStartLimiter(tasks)
+        )
         self._link_services = LinkServices(
-            cluster.view, sending, ProducerEpochs(cluster), self.ids, self._connect_to_host
+            cluster.view, writer_resources, ProducerEpochs(cluster), self.ids, self._connect_to_host
         )
         self._links: dict[tuple[str, str, int], QueueLink] = {}
         self._non_queue_writers: dict[tuple[str, str, str], BatchWriter[Any]] = {}
@@ -116,9 +118,9 @@ class DestinationWriters:
         """Whether any message or settlement of this node's clients may not be committed yet."""
         is_sending = bool(
             self.unstored_bytes.used
-            or any(each.pending_operations for each in self._hub_clients.values())
+            or any(hub_client.pending_operations for hub_client in self._hub_clients.values())
         )
-        return is_sending or any(each.has_unconfirmed for each in self._links.values())
+        return is_sending or any(link.has_unconfirmed for link in self._links.values())
 
     def link_to(self, queue: CatalogQueue) -> QueueLink:
         """Return this node's link to the host of a queue, and create the link if there is none.
@@ -157,53 +159,59 @@ class DestinationWriters:
             self.writer_for(to).put(records, stored)
         return size_bytes
 
-    async def store(self, to: CatalogBinding, records: Sequence[bytes], user: str) -> Refusals:
+    async def store(self, binding: CatalogBinding, records: Sequence[bytes], user: str) -> Refusals:
         """Store records in a binding's destination, and return the refusals.
 
         Cancelling the call does not stop the storing.
         """
-        answers: asyncio.Queue[Refusals] = asyncio.Queue()
-        self.put(to, records, user, answers.put_nowait)
-        return await answers.get()
+        refusal_queue: asyncio.Queue[Refusals] = asyncio.Queue()
+        self.put(binding, records, user, refusal_queue.put_nowait)
+        return await refusal_queue.get()
 
-    def report_refusal(self, to: CatalogBinding, messages: int, error: StreamlogError) -> None:
+    def report_refusal(
+        self, binding: CatalogBinding, message_count: int, error: StreamlogError
+    ) -> None:
         """Count and log that a destination has refused messages.
 
         The log matters because a publisher without confirms never learns of the refusal.
         """
-        self.counters["refused"] += messages
-        self.remember_refusal(to)
-        if self._log_limit.allows(to.destination, error.reason.name):
+        self.counters["refused"] += message_count
+        self.remember_refusal(binding)
+        if self._log_limit.allows(binding.destination, error.reason.name):
             _LOG.warning(
                 "messages_refused",
-                extra={"vhost": to.vhost, "destination": to.destination, "reason": error.message},
+                extra={
+                    "vhost": binding.vhost,
+                    "destination": binding.destination,
+                    "reason": error.message,
+                },
             )
 
-    def remember_refusal(self, to: CatalogBinding) -> None:
+    def remember_refusal(self, binding: CatalogBinding) -> None:
         """Record that a destination has just refused a message.
 
         When a client repeats a refused message, such destinations are tried first.
         """
-        self.last_refusal_ms[destination_key(to)] = self._clock.monotonic_ms()
+        self.last_refusal_ms[destination_key(binding)] = self._clock.monotonic_ms()
 
-    async def partition_count(self, to: CatalogBinding) -> int:
+    async def partition_count(self, binding: CatalogBinding) -> int:
         """Return the number of a destination's partitions."""
         return (
-            await each.partition_count()
-            if isinstance(each := self.writer_for(to), TopicBatchWriter)
+            await writer.partition_count()
+            if isinstance(writer := self.writer_for(binding), TopicBatchWriter)
             else 1
         )
 
-    def writer_for(self, to: CatalogBinding) -> BatchWriter[bytes]:
+    def writer_for(self, binding: CatalogBinding) -> BatchWriter[bytes]:
         """Return the writer for a destination. Use it before the next `await`, or it may be discarded."""
-        name = to.destination
-        if to.kind == QUEUE:
-            queue = self._mirror.topology.queues.get((to.vhost, name))
+        name = binding.destination
+        if binding.kind == QUEUE:
+            queue = self._mirror.topology.queues.get((binding.vhost, name))
             return self.link_to(
-                queue or CatalogQueue(to.vhost, name, node=names.node_of_reply_queue(name))
+                queue or CatalogQueue(binding.vhost, name, node=names.node_of_reply_queue(name))
             )
-        if (key := destination_key(to)) not in self._non_queue_writers:
-            self._non_queue_writers[key] = self._new_writer(to)
+        if (key := destination_key(binding)) not in self._non_queue_writers:
+            self._non_queue_writers[key] = self._new_writer(binding)
         return self._non_queue_writers[key]
 
     def stream_writer(self, stream: TopicStream) -> RedisStreamWriter:
@@ -216,15 +224,22 @@ class DestinationWriters:
             self._non_queue_writers[key] = RedisStreamWriter(stream, *parts)
         return cast(RedisStreamWriter, self._non_queue_writers[key])
 
-    def _new_writer(self, to: CatalogBinding) -> BatchWriter[bytes]:
-        name = to.destination
-        sending = self._link_services.sending
-        if to.kind == TOPIC:
-            parts = self._queues, self._data_plane.appender, self._link_services.epochs, self._clock
-            return TopicBatchWriter(name, sending, *parts)
-        if to.kind == LIVE:
-            return LiveWriter(to.vhost, sending, self._relay, self.counters)
-        return DelayWriter(names.stored_name(to.vhost, name), sending, self._queues, self._random)
+    def _new_writer(self, binding: CatalogBinding) -> BatchWriter[bytes]:
+        name = binding.destination
+        writer_resources = self._link_services.sending
+        if binding.kind == TOPIC:
+            writer_dependencies = (
+                self._queues,
+                self._data_plane.appender,
+                self._link_services.epochs,
+                self._clock,
+            )
+            return TopicBatchWriter(name, writer_resources, *writer_dependencies)
+        if binding.kind == LIVE:
+            return LiveWriter(binding.vhost, writer_resources, self._relay, self.counters)
+        return DelayWriter(
+            names.stored_name(binding.vhost, name), writer_resources, self._queues, self._random
+        )
 
     def discard_idle(self) -> None:
         """Discard the idle writers and links, and forget old refusals."""
@@ -233,16 +248,16 @@ class DestinationWriters:
             key: at_ms for key, at_ms in self.last_refusal_ms.items() if at_ms > since_ms
         }
         self._non_queue_writers = {
-            key: each for key, each in self._non_queue_writers.items() if not each.is_idle
+            key: writer for key, writer in self._non_queue_writers.items() if not writer.is_idle
         }
-        for key in [key for key, each in self._links.items() if each.is_idle]:
+        for key in [key for key, link in self._links.items() if link.is_idle]:
             self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))
 
     async def _connect_to_host(self, queue: CatalogQueue) -> tuple[LinkTransport, int]:
         """Return the transport to a queue's host, and this node's member id. Raises StreamlogError."""
         if queue.queue_id:
-            known = self._mirror.topology.queues.get(queue.key)
-            exists = known is not None and known.queue_id == queue.queue_id
+            catalog_queue = self._mirror.topology.queues.get(queue.key)
+            exists = catalog_queue is not None and catalog_queue.queue_id == queue.queue_id
         else:
             is_native = queue.name.startswith(names.NATIVE_PREFIX)
             exists = is_native or queue.node in self._raft_host.live_nodes()
@@ -257,10 +272,14 @@ class DestinationWriters:
             )
         return self._transports.to_node(node_id), self._mirror.caller.member
 
-    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+    def _on_catalog_change(
+        self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
+    ) -> None:
         """End the link to a queue that was deleted or replaced."""
-        if not isinstance(old, CatalogQueue):
+        if not isinstance(old_entry, CatalogQueue):
             return
-        still_exists = isinstance(new, CatalogQueue) and new.identity == old.identity
-        if not still_exists and (link := self._links.pop(old.identity, None)):
-            link.end(unknown_queue_error(old.vhost, old.name))
+        still_exists = (
+            isinstance(new_entry, CatalogQueue) and new_entry.identity == old_entry.identity
+        )
+        if not still_exists and (link := self._links.pop(old_entry.identity, None)):
+            link.end(unknown_queue_error(old_entry.vhost, old_entry.name))

@@ -82,10 +82,10 @@ class HubClients(dict[int, "HubClient"]):
     def __missing__(self, hub: int) -> HubClient:
         return self.setdefault(hub, HubClient(hub, *self._client_arguments))
 
-    async def wait_for_cleanup(self, hubs: Iterable[int], what: str) -> None:
+    async def wait_for_cleanup(self, hubs: Iterable[int], entity_description: str) -> None:
         """Wait until these hubs have removed the data of deleted users and virtual hosts.
 
-        If they do not, raise LEADER_NOT_AVAILABLE with a message that `what`, such as "a user", cannot
+        If they do not, raise LEADER_NOT_AVAILABLE with a message that `entity_description`, such as "a user", cannot
         be created now.
         """
         for hub in hubs:
@@ -93,8 +93,10 @@ class HubClients(dict[int, "HubClient"]):
             try:
                 await retrying(call, CLEANUP_TIMEOUT_S)
             except StreamlogError as error:
-                why = f"{what} can be created only while all MQTT sessions have leaders"
-                raise leader_unavailable_error(f"{why}: {error.message}") from None
+                error_message = (
+                    f"{entity_description} can be created only while all MQTT sessions have leaders"
+                )
+                raise leader_unavailable_error(f"{error_message}: {error.message}") from None
 
 
 class HubClient:
@@ -170,12 +172,12 @@ class HubClient:
             if index == len(records) - 1:
                 done(refusals)
 
-        for index, each in enumerate(records):
+        for index, record in enumerate(records):
             operation = pb.Operation(
                 connection=connection,
                 vhost=to.vhost,
                 user=user,
-                publish=each,
+                publish=record,
                 is_retained=is_retained,
             )
             self.submit(operation, partial(answered, index))
@@ -197,17 +199,17 @@ class HubClient:
     async def _send_batches(self) -> None:
         while self.pending_operations:
             batch = []
-            room = BATCH_BYTES
+            remaining_bytes = BATCH_BYTES
             for operation, _, since_ms in islice(self.pending_operations, BATCH_RECORDS):
                 batch.append((operation, since_ms))
-                if (room := room - operation.ByteSize()) <= 0:
+                if (remaining_bytes := remaining_bytes - operation.ByteSize()) <= 0:
                     break
             self._batch_number += 1
             response = await self._send_until_answered(batch)
-            results = {each.index: each for each in response.results}
+            results = {result.index: result for result in response.results}
             for index in range(response.taken):
-                if done := self.pending_operations.popleft()[1]:
-                    done(results.get(index, _EMPTY_RESULT))
+                if on_result := self.pending_operations.popleft()[1]:
+                    on_result(results.get(index, _EMPTY_RESULT))
         self._is_sending = False
 
     async def _send_until_answered(
@@ -239,8 +241,10 @@ class HubClient:
                 generation += 1
                 if self._clock.monotonic_ms() > last_contact_ms + 1_000 * MEMBER_TIMEOUT_S:
                     last_contact_ms = self._clock.monotonic_ms()
-                    for each in list(self.connections.values()):  # Another node may serve them.
-                        each.end(
+                    for connection in list(
+                        self.connections.values()
+                    ):  # Another node may serve them.
+                        connection.end(
                             leader_unavailable_error(
                                 "this node cannot reach a majority of the cluster"
                             )
@@ -252,20 +256,23 @@ class HubClient:
             await asyncio.sleep(0)  # A hub on this node may answer without waiting.
 
     def _dispatch_notifications(self, response: pb.ListenResponse) -> None:
-        for each in self.connections.values() if response.begins_again else ():
-            each.on_notifications_lost(self)
-        messages = [None, *[DecodedMessage(each, self._clock) for each in response.messages]]
-        reached: dict[NotificationReceiver, None] = {}
+        for receiver in self.connections.values() if response.begins_again else ():
+            receiver.on_notifications_lost(self)
+        messages = [
+            None,
+            *[DecodedMessage(message_row, self._clock) for message_row in response.messages],
+        ]
+        notified_receivers: dict[NotificationReceiver, None] = {}
         for notification in response.notices:
             if client := self.connections.get(notification.connection):
                 client.on_notification(self.hub, notification, messages[notification.message])
-                reached[client] = None
-        for each in reached:
-            each.wake()
+                notified_receivers[client] = None
+        for receiver in notified_receivers:
+            receiver.wake()
 
     async def call(
         self, method: str, request: Any, answer: type[ResponseT], owner: Owner | None = None
     ) -> ResponseT:
         """Make one attempt to call the hub. Raises StreamlogError."""
-        to = await self._directory.partition_of(self.hub)
-        return await self._calls.call(to, method, request, answer, owner)
+        partition_id = await self._directory.partition_of(self.hub)
+        return await self._calls.call(partition_id, method, request, answer, owner)

@@ -33,12 +33,12 @@ CREATION_RETRY_MS: Final = 10_000
 """How long clients use the central hub after `__sessions` could not be created."""
 
 
-def hub_of_destination(to: CatalogBinding) -> int:
+def hub_of_destination(binding: CatalogBinding) -> int:
     """Return the number of the hub that gets the messages for a binding's destination.
 
     That is the central hub, unless the destination stands for the subscribers of another hub.
     """
-    return int(to.destination or CENTRAL_HUB) if to.kind == SUBSCRIBERS else CENTRAL_HUB
+    return int(binding.destination or CENTRAL_HUB) if binding.kind == SUBSCRIBERS else CENTRAL_HUB
 
 
 def subscribers_binding(hub: int, vhost: str = "") -> CatalogBinding:
@@ -77,10 +77,12 @@ class HubDirectory:
         count = len(self.hub_numbers) - 1
         return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL_HUB
 
-    def hub_number_of_partition(self, at: LocalPartition) -> int:
+    def hub_number_of_partition(self, partition: LocalPartition) -> int:
         """Return the hub that runs on a partition."""
         topic = self._sessions_topic.known_topic
-        return at.number + 1 if topic and topic.topic_id == at.topic_id else CENTRAL_HUB
+        return (
+            partition.number + 1 if topic and topic.topic_id == partition.topic_id else CENTRAL_HUB
+        )
 
     def known_partition_of(self, hub: int) -> PartitionId | None:
         """Return the partition of a hub's log, or None if this node's metadata does not have it yet."""
@@ -91,11 +93,11 @@ class HubDirectory:
         """Return the partition of a hub's log. The central hub's is created on first use."""
         if hub == CENTRAL_HUB:
             return (await self.central_topic.get_or_create()).topic_id, 0
-        if (found := self.known_partition_of(hub)) is None:
+        if (partition_id := self.known_partition_of(hub)) is None:
             raise leader_unavailable_error(
                 f"this node does not know {self._sessions_topic.name} yet"
             )
-        return found
+        return partition_id
 
     async def create_hubs_if_due(self) -> None:
         """Create the topic `__sessions` if the cluster is ready to spread MQTT sessions over more hubs.

@@ -132,8 +132,8 @@ class QueueLink(BatchWriter[bytes]):
         self._unconfirmed_updates.clear()
         self._callbacks_by_update.clear()
         self._pending_update = None
-        for each in list(self.consumers.values()):
-            each.on_cancelled()
+        for consumer in list(self.consumers.values()):
+            consumer.on_cancelled()
         self._change_signal.notify()
 
     # Calls.
@@ -210,8 +210,10 @@ class QueueLink(BatchWriter[bytes]):
                 return {}  # The messages have gone with their queue.
             raise
         self.queue_length = max(response.length, response.messages)
-        refused = range(response.messages, len(records))
-        return dict.fromkeys(refused, from_proto(response.refusal)) if refused else {}
+        refused_indexes = range(response.messages, len(records))
+        return (
+            dict.fromkeys(refused_indexes, from_proto(response.refusal)) if refused_indexes else {}
+        )
 
     async def _attempt_call(self, request: pb.CarryRequest) -> pb.CarryResponse:
         if not self._is_attached:
@@ -253,24 +255,26 @@ class QueueLink(BatchWriter[bytes]):
         Deliveries that are already being settled through `settle_with_confirmation` are skipped.
         """
         if self._awaited_settlements:
-            receipts = [each for each in receipts if each not in self._awaited_settlements]
+            receipts = [receipt for receipt in receipts if receipt not in self._awaited_settlements]
         if self.failure is None:
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
             getattr(update, outcome).extend(receipts)
-            for each in receipts:
-                self._unsettled_receipts.pop(each, None)
+            for receipt in receipts:
+                self._unsettled_receipts.pop(receipt, None)
             if self._possibly_redelivered and (
-                doubtful := self._possibly_redelivered.intersection(receipts)
+                redelivered_receipts := self._possibly_redelivered.intersection(receipts)
             ):
-                self._possibly_redelivered -= doubtful
+                self._possibly_redelivered -= redelivered_receipts
                 if outcome == "acknowledged":
-                    self._drop_duplicates(messages := set(map(message_key_of, doubtful)))
-                    self.call_when_confirmed(partial(self._drop_duplicates, messages))
+                    self._drop_duplicates(
+                        message_keys := set(map(message_key_of, redelivered_receipts))
+                    )
+                    self.call_when_confirmed(partial(self._drop_duplicates, message_keys))
 
-    def _drop_duplicates(self, messages: Container[bytes]) -> None:
-        for each in self.consumers.values():
-            each.drop_duplicates(messages)
+    def _drop_duplicates(self, message_keys: Container[bytes]) -> None:
+        for consumer in self.consumers.values():
+            consumer.drop_duplicates(message_keys)
 
     def settle_with_confirmation(self, settlement: pb.Verdict) -> asyncio.Future[bool]:
         """Settle one delivery, and return a future that says whether the settlement took effect.
@@ -333,12 +337,12 @@ class QueueLink(BatchWriter[bytes]):
             return
         if update.number:
             self._unconfirmed_updates.append(update)
-        credited = self._consumers_to_credit
+        consumer_ids = self._consumers_to_credit
         self._consumers_to_credit = {}
         if self._transport is not None:
             request = pb.CarryRequest(link=self._link_id, update=update)
-            subscribers = filter(None, map(self.consumers.get, credited))
-            request.update.credits.extend([each.current_credit() for each in subscribers])
+            consumers = filter(None, map(self.consumers.get, consumer_ids))
+            request.update.credits.extend([consumer.current_credit() for consumer in consumers])
             self._transport.send(request)
 
     # The connection to the host.
@@ -359,7 +363,7 @@ class QueueLink(BatchWriter[bytes]):
     async def _attach(self) -> None:
         """Attach to the queue's current host, and resend the consumers and unconfirmed settlements."""
         try:
-            wire, member = await self._services.connect(self.queue)
+            transport, member = await self._services.connect(self.queue)
         except StreamlogError as error:
             self._why_detached = error.message
             raise self.failure or error from None
@@ -371,27 +375,29 @@ class QueueLink(BatchWriter[bytes]):
             queue=self.queue.name,
             queue_id=self.queue.queue_id,
             member=member,
-            consumers=[each.registration for each in self.consumers.values()],
+            consumers=[consumer.registration for consumer in self.consumers.values()],
             held=list(self._unsettled_receipts),
         )
         self._possibly_redelivered = set(self._unsettled_receipts)
         if self._awaited_settlements and not self._unconfirmed_updates:
             self._unconfirmed_updates.append(pb.Update(number=next(self._services.ids)))
-        for each in self._unconfirmed_updates:
-            del each.verdicts[:]
-            attach.held.extend([*each.acknowledged, *each.requeued, *each.rejected, *each.unseen])
-            attach.held.extend(each.returned)
+        for update in self._unconfirmed_updates:
+            del update.verdicts[:]
+            attach.held.extend(
+                [*update.acknowledged, *update.requeued, *update.rejected, *update.unseen]
+            )
+            attach.held.extend(update.returned)
         for (
             settlement,
             _,
         ) in self._awaited_settlements.values():  # A dead letter can outlast its update.
             self._unconfirmed_updates[0].verdicts.append(settlement)
-        self._transport, self._link_id = wire, next(self._services.ids)
-        wire.links[self._link_id] = self._on_response
-        wire.send(pb.CarryRequest(link=self._link_id, call=self._link_id, attach=attach))
-        grants = [each.current_credit(is_new_link=True) for each in self.consumers.values()]
-        for each in (*self._unconfirmed_updates, pb.Update(credits=grants)):
-            wire.send(pb.CarryRequest(link=self._link_id, update=each))
+        self._transport, self._link_id = transport, next(self._services.ids)
+        transport.links[self._link_id] = self._on_response
+        transport.send(pb.CarryRequest(link=self._link_id, call=self._link_id, attach=attach))
+        grants = [consumer.current_credit(is_new_link=True) for consumer in self.consumers.values()]
+        for update in (*self._unconfirmed_updates, pb.Update(credits=grants)):
+            transport.send(pb.CarryRequest(link=self._link_id, update=update))
         await self._change_signal.wait_until(lambda: self._is_attached or self._transport is None)
         if not self._is_attached:
             raise self.failure or leader_unavailable_error(self._why_detached)
@@ -413,8 +419,10 @@ class QueueLink(BatchWriter[bytes]):
 
     def _on_response(self, response: pb.CarryResponse) -> None:
         while self._unconfirmed_updates and self._unconfirmed_updates[0].number <= response.settled:
-            for call in self._callbacks_by_update.pop(self._unconfirmed_updates.pop(0).number, ()):
-                call()
+            for callback in self._callbacks_by_update.pop(
+                self._unconfirmed_updates.pop(0).number, ()
+            ):
+                callback()
         if self._awaited_settlements:
             self._resolve_settlements(response.committed, is_committed=True)
             self._resolve_settlements(response.lost, is_committed=False)
@@ -422,11 +430,13 @@ class QueueLink(BatchWriter[bytes]):
             self._unsettled_receipts |= dict.fromkeys(delivery.receipts)
         if response.call == self._link_id:
             self._is_attached, self.topics = True, response.topics[:]
-            for each in filter(None, map(self.consumers.get, response.cancelled)):
-                each.on_cancelled()
+            for consumer in filter(None, map(self.consumers.get, response.cancelled)):
+                consumer.on_cancelled()
             self._change_signal.notify()
-        elif (answer := self._pending_calls.pop(response.call, None)) and not answer.done():
-            answer.set_result(response)
+        elif (
+            response_future := self._pending_calls.pop(response.call, None)
+        ) and not response_future.done():
+            response_future.set_result(response)
         elif response.call or not response.HasField("error"):
             self._dispatch_deliveries(response)
         elif is_temporary_error(error := from_proto(response.error)):

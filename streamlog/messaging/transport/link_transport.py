@@ -108,7 +108,7 @@ class LinkTransports:
                 await asyncio.sleep(PING_S)
                 requests.put(pb.CarryRequest())
 
-        pinging = self._tasks.start(ping(), "ping")
+        ping_task = self._tasks.start(ping(), "ping")
         decode = partial(parse, pb.CarryResponse)
         try:
             with suppress(CallFailed):
@@ -117,8 +117,8 @@ class LinkTransports:
                 await run_duplex(reader, requests.drain(stream), drain=False)
         finally:
             del self._by_node[node_id]
-            if pinging is not None:
-                pinging.cancel()
+            if ping_task is not None:
+                ping_task.cancel()
             error = to_proto(leader_unavailable_error(f"node {node_id} does not answer"))
             for link in list(transport.links):
                 transport.receive(pb.CarryResponse(link=link, error=error))

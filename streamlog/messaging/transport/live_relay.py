@@ -51,9 +51,9 @@ _Copy = tuple[int, list[LiveRoute]]
 """The index of a record, and the routes of which exactly one should get it. The last is tried first."""
 
 
-def slow_subscriber_error(why: str) -> StreamlogError:
+def slow_subscriber_error(reason: str) -> StreamlogError:
     """Return the error that ends a subscriber which does not keep up."""
-    return StreamlogError(Reason.QUEUE_FULL, f"the subscriber is too slow: {why}")
+    return StreamlogError(Reason.QUEUE_FULL, f"the subscriber is too slow: {reason}")
 
 
 class LiveRelay:
@@ -87,17 +87,21 @@ class LiveRelay:
         They can then reconnect to another node. This is called periodically.
         """
         self._cut_off_check_count = 0 if self._mirror.is_current else self._cut_off_check_count + 1
-        for each in list(self.subscribers) if self._cut_off_check_count >= CUT_OFF_CHECKS else ():
-            each.end(leader_unavailable_error("this node cannot reach a majority of the cluster"))
+        for subscriber in (
+            list(self.subscribers) if self._cut_off_check_count >= CUT_OFF_CHECKS else ()
+        ):
+            subscriber.end(
+                leader_unavailable_error("this node cannot reach a majority of the cluster")
+            )
 
     # At the publisher's node.
 
     async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
         """Send records to their subscribers on all nodes, and return how many may have been lost."""
         copies = list[_Copy]()
-        steps = 0
-        lost = 0
-        spare = set[int]()
+        step_count = 0
+        lost_count = 0
+        fallback_route_numbers = set[int]()
         start = self._random.random()
         if self._unreachable_nodes:
             self._unreachable_nodes.difference_update(self._live_nodes())
@@ -107,29 +111,33 @@ class LiveRelay:
             for route in self._mirror.topology.live_routes(
                 vhost, to_text(Record.FromString(data).key)
             ):
-                steps += 1
+                step_count += 1
                 if route.node in self._unreachable_nodes:
-                    lost += 0 if route.group else 1
+                    lost_count += 0 if route.group else 1
                 elif not route.group:
                     choices.append([route])
                 elif not self._has_only_publisher(route, data):
                     groups.setdefault(route.group, []).append(route)
             if groups:
                 point = (start + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX) % 1
-                choices += [_rotate_by_weight(each, point) for each in groups.values()]
-                if any(each[-1].number in spare for each in choices):
-                    lost += await self._send_to_routes(records, copies)
+                choices += [
+                    _rotate_by_weight(group_routes, point) for group_routes in groups.values()
+                ]
+                if any(candidates[-1].number in fallback_route_numbers for candidates in choices):
+                    lost_count += await self._send_to_routes(records, copies)
                     copies = []
-                    spare = set()
-                spare.update(route.number for each in choices for route in each[:-1])
-            copies += [(index, each) for each in choices]
-            if steps >= STEPS_PER_YIELD:
-                lost += await self._send_to_routes(records, copies)
+                    fallback_route_numbers = set()
+                fallback_route_numbers.update(
+                    route.number for candidates in choices for route in candidates[:-1]
+                )
+            copies += [(index, candidates) for candidates in choices]
+            if step_count >= STEPS_PER_YIELD:
+                lost_count += await self._send_to_routes(records, copies)
                 copies = []
-                spare = set()
-                steps = 0
+                fallback_route_numbers = set()
+                step_count = 0
                 await asyncio.sleep(0)
-        return lost + await self._send_to_routes(records, copies)
+        return lost_count + await self._send_to_routes(records, copies)
 
     def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
         """Return whether all subscribers of a route are the message's publisher, with NATS's no-echo.
@@ -139,30 +147,37 @@ class LiveRelay:
         """
         if (route := self.routes.by_number.get(entry.number)) is None:
             return False
-        ids = (each.recipient.not_from for each in route.subscriptions)
+        no_echo_client_ids = (
+            subscription.recipient.not_from for subscription in route.subscriptions
+        )
         return all(
-            each and each == decode_message(record)[0].properties.get("client_id") for each in ids
+            client_id and client_id == decode_message(record)[0].properties.get("client_id")
+            for client_id in no_echo_client_ids
         )
 
     async def _send_to_routes(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
-        lost = 0
+        lost_count = 0
         while copies:
-            by_node: dict[int, list[_Copy]] = {}
+            copies_by_node: dict[int, list[_Copy]] = {}
             for copy in copies:
-                by_node.setdefault(copy[1][-1].node, []).append(copy)
-            answers = [
-                self._send_to_node(node, _build_live_batch(records, each))
-                for node, each in by_node.items()
+                copies_by_node.setdefault(copy[1][-1].node, []).append(copy)
+            response_futures = [
+                self._send_to_node(node, _build_live_batch(records, node_copies))
+                for node, node_copies in copies_by_node.items()
             ]
             copies = []
-            for (node, sent), answer in zip(by_node.items(), answers, strict=True):
-                if (response := await answer).HasField("error"):
+            for (node, sent_copies), response_future in zip(
+                copies_by_node.items(), response_futures, strict=True
+            ):
+                if (response := await response_future).HasField("error"):
                     self._unreachable_nodes.add(node)
-                    lost += len(sent)
-                missed = (sent[position] for position in response.missed)
-                copies += [(index, routes[:-1]) for index, routes in missed if len(routes) > 1]
+                    lost_count += len(sent_copies)
+                missed_copies = (sent_copies[position] for position in response.missed)
+                copies += [
+                    (index, routes[:-1]) for index, routes in missed_copies if len(routes) > 1
+                ]
             copies.sort()
-        return lost
+        return lost_count
 
     def _send_to_node(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
         answer: asyncio.Future[pb.CarryResponse] = asyncio.get_running_loop().create_future()
@@ -189,30 +204,36 @@ class LiveRelay:
 
     async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
         batch = request.live
-        missed = list[int]()
-        steps = 0
-        messages = [DecodedMessage(MessageRow(record=each), self._clock) for each in batch.records]
-        for position, (index, number) in enumerate(zip(batch.indexes, batch.routes, strict=True)):
-            route = self.routes.by_number.get(number)
+        missed_positions = list[int]()
+        step_count = 0
+        messages = [
+            DecodedMessage(MessageRow(record=record), self._clock) for record in batch.records
+        ]
+        for position, (index, route_number) in enumerate(
+            zip(batch.indexes, batch.routes, strict=True)
+        ):
+            route = self.routes.by_number.get(route_number)
             message = messages[index]
             if route is None or route.entry.group:
                 if route is None or not _offer_round_robin(route, message):
-                    missed.append(position)
+                    missed_positions.append(position)
                 continue
-            for each in list(route.subscriptions):
-                each.recipient.offer(each, message)
-                if not (steps := steps + 1) % STEPS_PER_YIELD:
+            for subscription in list(route.subscriptions):
+                subscription.recipient.offer(subscription, message)
+                if not (step_count := step_count + 1) % STEPS_PER_YIELD:
                     self._close_slowest_if_full()
                     await asyncio.sleep(0)
         self._close_slowest_if_full()
-        respond(pb.CarryResponse(link=request.link, missed=missed))
+        respond(pb.CarryResponse(link=request.link, missed=missed_positions))
 
     def _close_slowest_if_full(self) -> None:
         if self.waiting_bytes <= NODE_BYTES_MAX:
             return
-        for each in sorted(self.subscribers, key=lambda each: -each.waiting_bytes):
+        for subscriber in sorted(
+            self.subscribers, key=lambda subscriber: -subscriber.waiting_bytes
+        ):
             if self.waiting_bytes > NODE_BYTES_MAX * 3 // 4:
-                each.end(
+                subscriber.end(
                     slow_subscriber_error("it is furthest behind, and the node needs the memory")
                 )
 
@@ -229,8 +250,8 @@ class LiveWriter(BatchWriter[bytes]):
         self._counters = counters
 
     async def _store_batch(self, records: list[bytes]) -> Refusals:
-        if lost := await self._relay.broadcast(self._vhost, records):
-            self._counters["skipped"] += lost
+        if lost_count := await self._relay.broadcast(self._vhost, records):
+            self._counters["skipped"] += lost_count
         return {}
 
 
@@ -240,16 +261,18 @@ def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
     `point` is a number between 0 and 1 that makes the choice. Each route has a share of that range in
     proportion to its number of subscribers.
     """
-    ends = list(accumulate(each.subscribers for each in routes))
-    after = bisect_right(ends, point * ends[-1]) + 1
-    return routes[after:] + routes[:after]
+    cumulative_weights = list(accumulate(route.subscribers for route in routes))
+    split_index = bisect_right(cumulative_weights, point * cumulative_weights[-1]) + 1
+    return routes[split_index:] + routes[:split_index]
 
 
 def _build_live_batch(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
     positions: dict[int, int] = {}
     indexes = [positions.setdefault(index, len(positions)) for index, _ in copies]
-    numbers = [routes[-1].number for _, routes in copies]
-    return pb.LiveBatch(records=[records[n] for n in positions], indexes=indexes, routes=numbers)
+    route_numbers = [routes[-1].number for _, routes in copies]
+    return pb.LiveBatch(
+        records=[records[index] for index in positions], indexes=indexes, routes=route_numbers
+    )
 
 
 def _offer_round_robin(route: LocalRoute, message: DecodedMessage) -> bool:

@@ -99,8 +99,8 @@ class LocalRoutes:
         entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
         _check_room(self.subscription_limit, to.user, 1, "subscriptions")
         if (route := self._by_identity.get(entry.identity)) is None:
-            what = "different subscriptions, in which a pattern counts several times"
-            _check_room(self._route_limit, to.user, _route_weight(entry), what)
+            limit_description = "different subscriptions, in which a pattern counts several times"
+            _check_room(self._route_limit, to.user, _route_weight(entry), limit_description)
             self._route_limit.take(to.user, _route_weight(entry))
             route = LocalRoute(entry._replace(number=self._random.getrandbits(64)))
             self._by_identity[entry.identity] = self.by_number[route.entry.number] = route
@@ -127,11 +127,13 @@ class LocalRoutes:
     async def _announce_all(self) -> None:
         while self._changed:
             routes = list(self._changed)
-            edits = self.edit_count
+            edit_count = self.edit_count
             self._changed = {}
-            for first in range(0, len(routes), COMMANDS_AT_ONCE):
-                await asyncio.gather(*map(self._announce, routes[first : first + COMMANDS_AT_ONCE]))
-            self.announced_edit_count = edits
+            for start_index in range(0, len(routes), COMMANDS_AT_ONCE):
+                await asyncio.gather(
+                    *map(self._announce, routes[start_index : start_index + COMMANDS_AT_ONCE])
+                )
+            self.announced_edit_count = edit_count
             self.progress.notify()
 
     async def _announce(self, route: LocalRoute) -> None:
@@ -147,10 +149,12 @@ class LocalRoutes:
             del self._by_identity[entry.identity], self.by_number[entry.number]
             self._route_limit.release(entry.owner, _route_weight(entry))
 
-    def _on_catalog_change(self, old: CatalogEntry | None, new: CatalogEntry | None) -> None:
+    def _on_catalog_change(
+        self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
+    ) -> None:
         """Restore a route's catalog entry that was deleted while this node was unreachable."""
-        route = self.by_number.get(old.number) if isinstance(old, LiveRoute) else None
-        if new is None and route and route.subscriptions:
+        route = self.by_number.get(old_entry.number) if isinstance(old_entry, LiveRoute) else None
+        if new_entry is None and route and route.subscriptions:
             self._announce_soon(route)
 
 
@@ -158,7 +162,7 @@ def _route_weight(entry: LiveRoute) -> int:
     return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
 
 
-def _check_room(shares: SharedLimit, user: str, amount: int, what: str) -> None:
+def _check_room(shares: SharedLimit, user: str, amount: int, limit_description: str) -> None:
     if not shares.may_take(user, amount):
-        why = f"the node has reached its limit of {shares.limit:,} {what}"
-        raise StreamlogError(Reason.CATALOG_FULL, why + shares.describe_user_share(user))
+        error_message = f"the node has reached its limit of {shares.limit:,} {limit_description}"
+        raise StreamlogError(Reason.CATALOG_FULL, error_message + shares.describe_user_share(user))

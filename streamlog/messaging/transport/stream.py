@@ -112,27 +112,36 @@ class TopicStream:
         has_gaps = read.has_holes or not self.topic.slot_bits
         return StreamBounds(read.start, max(read.start, end), has_gaps)
 
-    async def first_offset_from_id(self, lowest: EntryId, bounds: StreamBounds) -> int:
+    async def first_offset_from_id(self, lowest_id: EntryId, bounds: StreamBounds) -> int:
         """Return the first offset within the bounds whose entry has this id or a higher one."""
-        time_ms, offset = lowest
+        time_ms, offset = lowest_id
         if time_ms < FIXED_ID_TIME_MS or bounds.start == bounds.end:
             return bounds.start
         if time_ms > (TIMESTAMP_MS_MAX - 1 if self.has_append_times else FIXED_ID_TIME_MS):
             return bounds.end
-        if self.has_append_times and not await self._has_entry_at_or_just_before(lowest, bounds):
-            first = await self._offset_at_time(time_ms)
+        if self.has_append_times and not await self._has_entry_at_or_just_before(lowest_id, bounds):
+            first_offset_at_time = await self._offset_at_time(time_ms)
             offset = (
-                first if offset <= first else min(offset, await self._offset_at_time(time_ms + 1))
+                first_offset_at_time
+                if offset <= first_offset_at_time
+                else min(offset, await self._offset_at_time(time_ms + 1))
             )
         return max(bounds.start, min(offset, bounds.end))
 
-    async def _has_entry_at_or_just_before(self, at: EntryId, bounds: StreamBounds) -> bool:
-        """Return whether an entry has the id `at`, or the id just before it.
+    async def _has_entry_at_or_just_before(self, entry_id: EntryId, bounds: StreamBounds) -> bool:
+        """Return whether an entry has this id, or the id just before it.
 
         The id's offset can then be used as it is, without a search by time.
         """
-        near = StreamBounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
-        return await self.scan(near, lambda found, _: found.time_ms == at.time_ms) is not None
+        nearby_bounds = StreamBounds(
+            max(entry_id.offset - 1, bounds.start), min(entry_id.offset + 1, bounds.end)
+        )
+        return (
+            await self.scan(
+                nearby_bounds, lambda scanned_id, _: scanned_id.time_ms == entry_id.time_ms
+            )
+            is not None
+        )
 
     async def _offset_at_time(self, time_ms: int) -> int:
         read = await self.retrying(partial(self._topic_access.bounds, self.partition, time_ms))
@@ -147,23 +156,29 @@ class TopicStream:
     async def last_id(self, bounds: StreamBounds) -> EntryId:
         """Return the id of the last entry within the bounds, or 0-0 if there is none."""
         return (
-            last.id if (last := await self.first_or_last_entry(bounds, is_last=True)) else FIRST_ID
+            last_entry.id
+            if (last_entry := await self.first_or_last_entry(bounds, is_last=True))
+            else FIRST_ID
         )
 
     async def scan(
         self,
         bounds: StreamBounds,
-        stops: Callable[[EntryId, Record], bool],
+        should_stop: Callable[[EntryId, Record], bool],
         *,
         backwards: bool = False,
     ) -> StreamEntry | None:
-        """Return the first entry within the bounds for which `stops` returns true, or None."""
-        (start, end, _), seen = bounds, 0
+        """Return the first entry within the bounds for which `should_stop` returns true, or None."""
+        (start, end, _), scanned_count = bounds, 0
         while start < end:
             offset = end - 1 if backwards else start
             batch = self._topic_access.cached_whole_batch(self.partition, offset)
-            if batch is None and backwards and seen:  # One read brings the batches in between too.
-                await self._load_batch_into_cache(max(start, offset - min(seen, RECORDS_PER_YIELD)))
+            if (
+                batch is None and backwards and scanned_count
+            ):  # One read brings the batches in between too.
+                await self._load_batch_into_cache(
+                    max(start, offset - min(scanned_count, RECORDS_PER_YIELD))
+                )
                 batch = self._topic_access.cached_whole_batch(self.partition, offset)
             if batch is None:
                 log_start, log_end = await self._load_batch_into_cache(offset)
@@ -171,17 +186,19 @@ class TopicStream:
                 end = min(end, log_end)
                 if (batch := self._topic_access.cached_whole_batch(self.partition, offset)) is None:
                     continue
-            base = batch.header.base_offset
+            base_offset = batch.header.base_offset
             deltas = _offset_deltas(batch)
-            indexes = range(bisect_left(deltas, start - base), bisect_left(deltas, end - base))
+            indexes = range(
+                bisect_left(deltas, start - base_offset), bisect_left(deltas, end - base_offset)
+            )
             for index in reversed(indexes) if backwards else indexes:
                 record = batch.records[index]
-                found = self.id_of(base + deltas[index], batch.timestamp_ms(record))
-                if stops(found, record):
-                    return StreamEntry(found, record_to_fields(record))
-                if not (seen := seen + 1) % RECORDS_PER_YIELD:
+                entry_id = self.id_of(base_offset + deltas[index], batch.timestamp_ms(record))
+                if should_stop(entry_id, record):
+                    return StreamEntry(entry_id, record_to_fields(record))
+                if not (scanned_count := scanned_count + 1) % RECORDS_PER_YIELD:
                     await asyncio.sleep(0)
-            start, end = (start, base) if backwards else (batch.header.end_offset, end)
+            start, end = (start, base_offset) if backwards else (batch.header.end_offset, end)
         return None
 
     async def _load_batch_into_cache(
@@ -200,22 +217,22 @@ class TopicStream:
         """Return the number of entries within the bounds."""
         return (await self._count_newest(bounds, bounds.end - bounds.start))[0]
 
-    async def _count_newest(self, bounds: StreamBounds, wanted: int) -> tuple[int, int]:
-        """Return how many of the `wanted` newest entries exist, and the offset where they begin."""
-        if not (bounds.has_gaps and wanted):
-            return (count := min(wanted, bounds.end - bounds.start)), bounds.end - count
+    async def _count_newest(self, bounds: StreamBounds, requested_count: int) -> tuple[int, int]:
+        """Return how many of the `requested_count` newest entries exist, and the offset where they begin."""
+        if not (bounds.has_gaps and requested_count):
+            return (count := min(requested_count, bounds.end - bounds.start)), bounds.end - count
         count = 0
 
         def is_enough(*_: object) -> bool:
             nonlocal count
             if (count := count + 1) > COUNTED_RECORDS_MAX:
-                why = f"the offsets of topic {self.topic.name} have gaps, so at most"
-                why += f" {COUNTED_RECORDS_MAX:,} of its entries can be counted"
-                raise StreamlogError(Reason.INVALID_REQUEST, why)
-            return count == wanted
+                error_message = f"the offsets of topic {self.topic.name} have gaps, so at most"
+                error_message += f" {COUNTED_RECORDS_MAX:,} of its entries can be counted"
+                raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+            return count == requested_count
 
-        oldest = await self.scan(bounds, is_enough, backwards=True)
-        return count, oldest.id.offset if oldest else bounds.start
+        oldest_entry = await self.scan(bounds, is_enough, backwards=True)
+        return count, oldest_entry.id.offset if oldest_entry else bounds.start
 
     def check_trim(self, trim: StreamTrim) -> None:
         """Raise INVALID_REQUEST for a MINID that is a time, if this stream's ids contain no times.
@@ -228,8 +245,10 @@ class TopicStream:
             and trim.keep.time_ms > FIXED_ID_TIME_MS
             and not self.has_append_times
         ):
-            why = f"topic {self.topic.name} has producers' timestamps, so its ids are {FIXED_ID_TIME_MS}-OFFSET"
-            raise StreamlogError(Reason.INVALID_REQUEST, f"{why}, and MINID cannot be a time")
+            error_message = f"topic {self.topic.name} has producers' timestamps, so its ids are {FIXED_ID_TIME_MS}-OFFSET"
+            raise StreamlogError(
+                Reason.INVALID_REQUEST, f"{error_message}, and MINID cannot be a time"
+            )
 
     async def start_after_trim(self, trim: StreamTrim, bounds: StreamBounds) -> int:
         """Return the offset at which the stream would start after a trim."""

@@ -68,9 +68,9 @@ def fields_to_record(fields: Sequence[bytes]) -> Record:
     if names in ([b"value"], [b"key", b"value"]):
         return Record(key=key, value=fields[-1])
     try:
-        form, texts = b"json", [encode_basestring(each.decode()) for each in fields]
+        form, texts = b"json", [encode_basestring(field.decode()) for field in fields]
     except UnicodeDecodeError:
-        form, texts = b"base64", [f'"{b64encode(each).decode()}"' for each in fields]
+        form, texts = b"base64", [f'"{b64encode(field).decode()}"' for field in fields]
     members = ",".join(map(":".join, zip(texts[::2], texts[1::2], strict=True)))
     record = Record(key=key, value=f"{{{members}}}".encode())
     record.headers.add(name=FIELDS_HEADER, value=form)
@@ -100,8 +100,10 @@ def _decode_fields(value: bytes, form: bytes) -> list[bytes]:
     write that header.
     """
     with suppress(ValueError, TypeError, RecursionError):
-        pairs = _decode_pairs(value.decode())
-        if isinstance(pairs, tuple) and len(pairs) <= FIELDS_MAX:
-            texts = [str.encode(text) for pair in pairs for text in pair]
-            return [b64decode(t, validate=True) for t in texts] if form == b"base64" else texts
+        field_pairs = _decode_pairs(value.decode())
+        if isinstance(field_pairs, tuple) and len(field_pairs) <= FIELDS_MAX:
+            texts = [str.encode(text) for name_and_value in field_pairs for text in name_and_value]
+            return (
+                [b64decode(text, validate=True) for text in texts] if form == b"base64" else texts
+            )
     return []

@@ -84,7 +84,7 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
 
 def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[Record]:
     """Give the records of a batch the present time, and return them."""
-    records = [each.record for each in batch]
+    records = [addition.record for addition in batch]
     now_ms = clock.wall_ms()
     for record in records:
         record.timestamp_delta_ms = now_ms
@@ -92,19 +92,22 @@ def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[
 
 
 async def trim_and_get_entry_ids(
-    stream: TopicStream, batch: Sequence[PendingAddition], stored: AppendResponse
+    stream: TopicStream, batch: Sequence[PendingAddition], response: AppendResponse
 ) -> list[AddResult]:
     """Apply the MAXLEN and MINID trims of a stored batch, and return each entry's id or error."""
-    time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
-    ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
+    time_ms, base_offset = stream.id_of(response.base_offset, response.timestamp_ms)
+    ids = [EntryId(time_ms, base_offset + index) for index in range(len(batch))]
     try:
-        if trims := _due_trims(batch, stored):
+        if trims := _due_trims(batch, response):
             await retrying(partial(_apply_trims, stream, trims), None)
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_TOPIC:
-            why = f"the entry was added, but the stream was not trimmed: {error.message}"
-            failure = StreamlogError(error.reason, why)
-            return [failure if each.trim else at for each, at in zip(batch, ids, strict=True)]
+            error_message = f"the entry was added, but the stream was not trimmed: {error.message}"
+            failure = StreamlogError(error.reason, error_message)
+            return [
+                failure if addition.trim else entry_id
+                for addition, entry_id in zip(batch, ids, strict=True)
+            ]
     return list(ids)
 
 
@@ -116,7 +119,7 @@ async def _recreate_stream(
     Return the entries to store again. An entry that may not create the stream, or has already done so
     once, fails instead.
     """
-    repeated = []
+    additions_to_retry = []
     for addition in batch:
         create = addition.create
         addition.create = None
@@ -125,29 +128,39 @@ async def _recreate_stream(
             continue
         try:
             await create()
-            repeated.append(addition)
+            additions_to_retry.append(addition)
         except StreamlogError as refusal:
             addition.done(refusal)
-    return repeated
+    return additions_to_retry
 
 
-def _due_trims(batch: Sequence[PendingAddition], stored: AppendResponse) -> dict[StreamTrim, int]:
+def _due_trims(batch: Sequence[PendingAddition], response: AppendResponse) -> dict[StreamTrim, int]:
     """Return the MAXLEN and MINID trims of a stored batch that may remove entries.
 
     Each trim comes with the offset after the last entry that asked for it.
     """
-    ends = {each.trim: end for end, each in enumerate(batch, stored.base_offset + 1) if each.trim}
+    end_offsets_by_trim = {
+        addition.trim: end
+        for end, addition in enumerate(batch, response.base_offset + 1)
+        if addition.trim
+    }
     return {
-        trim: end for trim, end in ends.items() if trim.may_remove(StreamBounds(stored.start, end))
+        trim: end
+        for trim, end in end_offsets_by_trim.items()
+        if trim.may_remove(StreamBounds(response.start, end))
     }
 
 
 async def _apply_trims(stream: TopicStream, trims: dict[StreamTrim, int]) -> None:
-    left = bounds = await stream.read_bounds()
+    remaining_bounds = bounds = await stream.read_bounds()
     for trim, end in reversed(
         trims.items()
     ):  # The last one usually leaves the others nothing to do.
-        if trim.may_remove(seen := left._replace(end=min(end, left.end))):
-            left = left._replace(start=await stream.start_after_trim(trim, seen))
-    if left.start > bounds.start:
-        await stream.remove_below(left.start)
+        if trim.may_remove(
+            bounds_at_trim := remaining_bounds._replace(end=min(end, remaining_bounds.end))
+        ):
+            remaining_bounds = remaining_bounds._replace(
+                start=await stream.start_after_trim(trim, bounds_at_trim)
+            )
+    if remaining_bounds.start > bounds.start:
+        await stream.remove_below(remaining_bounds.start)

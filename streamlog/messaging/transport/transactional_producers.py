@@ -51,7 +51,8 @@ class TransactionalProducerPool:
         self._free_slots = asyncio.Semaphore(PRODUCERS_MAX)
         numbers = reversed(range(PRODUCERS_MAX))
         self._idle_producers = [
-            _Producer(f"{NODE_TRANSACTIONAL_ID_PREFIX}{node_id}.{each}") for each in numbers
+            _Producer(f"{NODE_TRANSACTIONAL_ID_PREFIX}{node_id}.{producer_number}")
+            for producer_number in numbers
         ]
 
     async def run_transaction(

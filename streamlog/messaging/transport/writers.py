@@ -76,14 +76,14 @@ def is_transient_refusal(refusal: StreamlogError) -> bool:
 
 def split_into_batches(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
     """Divide records into batches, and return each with the index of its first record."""
-    starts = list[int]()
-    room = 0
-    for index, each in enumerate(records):
-        if room <= 0 or index - starts[-1] == BATCH_RECORDS:
-            starts.append(index)
-            room = BATCH_BYTES
-        room -= len(each)
-    return [(first, records[first:end]) for first, end in pairwise([*starts, len(records)])]
+    start_indexes = list[int]()
+    remaining_bytes = 0
+    for index, record in enumerate(records):
+        if remaining_bytes <= 0 or index - start_indexes[-1] == BATCH_RECORDS:
+            start_indexes.append(index)
+            remaining_bytes = BATCH_BYTES
+        remaining_bytes -= len(record)
+    return [(start, records[start:end]) for start, end in pairwise([*start_indexes, len(records)])]
 
 
 def transactional_append_request(
@@ -199,19 +199,19 @@ class BatchWriter(ABC, Generic[SizedT]):
         self._start_limiter.on_started()
         while self._waiting_batches:
             batch = list[SizedT]()
-            waiting = []
+            pending_callbacks = []
             size_bytes = 0
             self._unsplittable_indexes = []
-            for records, done in self._waiting_batches:
+            for records, on_stored in self._waiting_batches:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     break
                 indexes = range(len(batch), len(batch) + len(records))
-                waiting.append((indexes, done))
+                pending_callbacks.append((indexes, on_stored))
                 if isinstance(records, AtomicBatch):
                     self._unsplittable_indexes += indexes[1:]
                 batch += records
                 size_bytes += sum(map(len, records))
-            del self._waiting_batches[: len(waiting)]
+            del self._waiting_batches[: len(pending_callbacks)]
             if is_large := size_bytes > SMALL_BATCH_BYTES:
                 await self._memory_budget.take(size_bytes)
             try:
@@ -220,9 +220,16 @@ class BatchWriter(ABC, Generic[SizedT]):
                 refusals = dict.fromkeys(range(len(batch)), error)
             if is_large:
                 self._memory_budget.give_back(size_bytes)
-            for places, done in waiting:
-                self.later_records_stored = max(0, len(batch) - len(refusals) - places.stop)
-                done(refusals and {i - places.start: refusals[i] for i in places if i in refusals})
+            for record_indexes, on_stored in pending_callbacks:
+                self.later_records_stored = max(0, len(batch) - len(refusals) - record_indexes.stop)
+                on_stored(
+                    refusals
+                    and {
+                        index - record_indexes.start: refusals[index]
+                        for index in record_indexes
+                        if index in refusals
+                    }
+                )
         self._is_sending = False
 
 
@@ -266,93 +273,106 @@ class TopicBatchWriter(BatchWriter[bytes]):
 
     async def _store_batch(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
         topic = await self._require_topic()
-        producer_id, epoch, count = stamp or (
+        producer_id, epoch, partition_count = stamp or (
             *await self._producer_epochs.allocate(),
             len(topic.partitions),
         )
-        if count > len(topic.partitions):  # This node's metadata lags, or the topic was recreated.
+        if partition_count > len(
+            topic.partitions
+        ):  # This node's metadata lags, or the topic was recreated.
             topic = (
                 await retrying(
                     self._producer_epochs.cluster.operations.fetch_current_metadata, None
                 )
             ).topics.get(topic.topic_id, topic)
-            count = min(count, len(topic.partitions))
-        parsed = list(map(Record.FromString, records))
+            partition_count = min(partition_count, len(topic.partitions))
+        parsed_records = list(map(Record.FromString, records))
         self._batch_count += 1
-        by_partition, refusals = await self._assign_partitions(
-            topic, parsed, count, epoch if stamp else 0
+        indexes_by_partition, refusals = await self._assign_partitions(
+            topic, parsed_records, partition_count, epoch if stamp else 0
         )
 
         async def append(number: int) -> None:
-            batch = {"records": [parsed[index] for index in by_partition[number]]}
+            batch = {"records": [parsed_records[index] for index in indexes_by_partition[number]]}
             try:
                 request = AppendRequest(producer_id=producer_id, epoch=epoch, records=batch)
                 await self._append_until_done(topic, number, request)
             except StreamlogError as error:
-                refusals.update(dict.fromkeys(by_partition[number], error))
+                refusals.update(dict.fromkeys(indexes_by_partition[number], error))
 
-        await asyncio.gather(*map(append, by_partition))
+        await asyncio.gather(*map(append, indexes_by_partition))
         return refusals
 
     async def store_in_transaction(self, writer: Writer, records: Sequence[bytes]) -> None:
         """Add records to a transaction. Raises the first refusal."""
         topic = await self._require_topic()
-        sent = Counter[int]()
+        sent_counts_by_partition = Counter[int]()
         for _, batch in split_into_batches(records):
-            parsed = list(map(Record.FromString, batch))
-            turn = writer.producer.epoch + 1
-            by_partition, refusals = await self._assign_partitions(
-                topic, parsed, len(topic.partitions), turn
+            parsed_records = list(map(Record.FromString, batch))
+            keyless_selector = writer.producer.epoch + 1
+            indexes_by_partition, refusals = await self._assign_partitions(
+                topic, parsed_records, len(topic.partitions), keyless_selector
             )
             if refusals:
                 raise refusals[min(refusals)]
             appends = [
                 self._append_until_done(
                     topic,
-                    n,
-                    transactional_append_request(writer, sent[n], [parsed[i] for i in indexes]),
+                    partition_number,
+                    transactional_append_request(
+                        writer,
+                        sent_counts_by_partition[partition_number],
+                        [parsed_records[index] for index in indexes],
+                    ),
                 )
-                for n, indexes in by_partition.items()
+                for partition_number, indexes in indexes_by_partition.items()
             ]
-            sent.update({number: len(indexes) for number, indexes in by_partition.items()})
+            sent_counts_by_partition.update(
+                {
+                    partition_number: len(indexes)
+                    for partition_number, indexes in indexes_by_partition.items()
+                }
+            )
             for failure in filter(None, await asyncio.gather(*appends, return_exceptions=True)):
                 raise failure
 
     async def _assign_partitions(
-        self, topic: Topic, records: list[Record], partition_count: int, turn: int
+        self, topic: Topic, records: list[Record], partition_count: int, keyless_selector: int
     ) -> tuple[dict[int, list[int]], dict[int, StreamlogError]]:
         """Validate records, and choose the partition of each valid one.
 
         Return the indexes of the records by partition, and the errors of the invalid records by index.
-        Records without a key go to the partition that `turn` selects, or to the next one in round-robin
-        order if `turn` is 0.
+        Records without a key go to the partition that `keyless_selector` selects, or to the next one in round-robin
+        order if `keyless_selector` is 0.
         """
 
         async def validate() -> dict[int, StreamlogError]:
-            found = await self._appender.schemas.find_invalid_records(topic, records, "the message")
-            for error in filter(is_temporary_error, found.values()):
+            errors_by_index = await self._appender.schemas.find_invalid_records(
+                topic, records, "the message"
+            )
+            for error in filter(is_temporary_error, errors_by_index.values()):
                 raise error
-            return found
+            return errors_by_index
 
         config = topic.config
-        by_partition = dict[int, list[int]]()
+        indexes_by_partition = dict[int, list[int]]()
         refusals = await retrying(validate, None) if config.validates_schemas else {}
         now_ms = self._clock.wall_ms()
         for index, record in enumerate(records):
-            if (size := record.ByteSize()) > config.max_batch_bytes:
-                why = (
-                    f"the message has {size:,} bytes, which exceeds max.batch.bytes of {topic.name}"
-                )
-                refusals[index] = StreamlogError(Reason.BATCH_TOO_LARGE, why)
+            if (size_bytes := record.ByteSize()) > config.max_batch_bytes:
+                error_message = f"the message has {size_bytes:,} bytes, which exceeds max.batch.bytes of {topic.name}"
+                refusals[index] = StreamlogError(Reason.BATCH_TOO_LARGE, error_message)
             elif config.is_compacted and not record.key:
                 refusals[index] = missing_key_error(topic.name, "a message without a routing key")
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
                 choice = (
-                    default_partitioner(record.key) if record.key else turn or self._batch_count
+                    default_partitioner(record.key)
+                    if record.key
+                    else keyless_selector or self._batch_count
                 )
-                by_partition.setdefault(choice % partition_count, []).append(index)
-        return by_partition, refusals
+                indexes_by_partition.setdefault(choice % partition_count, []).append(index)
+        return indexes_by_partition, refusals
 
     async def _append_until_done(self, topic: Topic, number: int, request: AppendRequest) -> None:
         async def attempt() -> None:

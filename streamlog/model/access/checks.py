@@ -56,8 +56,9 @@ def is_valid_role_name(name: str) -> bool:
     if not 0 < len(name) <= ROLE_CHARACTERS_MAX or name == ANY or name != name.strip():
         return False
     return name.isprintable() or all(
-        each in _ZERO_WIDTH_JOINERS or unicodedata.category(each) not in _INVISIBLE_CATEGORIES
-        for each in name
+        character in _ZERO_WIDTH_JOINERS
+        or unicodedata.category(character) not in _INVISIBLE_CATEGORIES
+        for character in name
     )
 
 
@@ -66,12 +67,17 @@ def check_entry(entry: AccessEntry) -> None:
     match entry:
         case User():
             _require_field_matches("name", entry.name, _NAME_PATTERN, _NAME_DESCRIPTION)
-            left = list(scram.MECHANISMS)
-            for each in entry.credentials:
-                allowed = f"{' or '.join(scram.MECHANISMS)}, each once"
-                _require_valid_field(each.mechanism in left, "mechanism", each.mechanism, allowed)
-                left.remove(each.mechanism)
-                _check_credential(each)
+            unused_mechanisms = list(scram.MECHANISMS)
+            for credential in entry.credentials:
+                allowed_description = f"{' or '.join(scram.MECHANISMS)}, each once"
+                _require_valid_field(
+                    credential.mechanism in unused_mechanisms,
+                    "mechanism",
+                    credential.mechanism,
+                    allowed_description,
+                )
+                unused_mechanisms.remove(credential.mechanism)
+                _check_credential(credential)
         case ApiKey():
             _require_field_matches(
                 "key_id", entry.key_id, KEY_ID_PATTERN, "16 lower-case hexadecimal digits"
@@ -79,9 +85,12 @@ def check_entry(entry: AccessEntry) -> None:
             _require_field_matches("user", entry.user, _NAME_PATTERN, _NAME_DESCRIPTION)
             _require_in_range("the length of token_hash", len(entry.token_hash), 32, 32)
             _require_in_range("expires_at_ms", entry.expires_at_ms, 0, EXPIRY_MS_MAX)
-            allowed = f"at most {TEXT_CHARACTERS_MAX} printable characters"
+            allowed_description = f"at most {TEXT_CHARACTERS_MAX} printable characters"
             _require_field_matches(
-                "description", entry.description, f".{{0,{TEXT_CHARACTERS_MAX}}}", allowed
+                "description",
+                entry.description,
+                f".{{0,{TEXT_CHARACTERS_MAX}}}",
+                allowed_description,
             )
         case RoleMember():
             _require_valid_field(
@@ -123,13 +132,15 @@ def _check_acl(acl: Acl) -> None:
             f"{USER_PREFIX}NAME, {ROLE_PREFIX}NAME or {USER_PREFIX}{ANY}",
         )
     operations = (*OPERATIONS_BY_RESOURCE_TYPE[acl.resource_type], Operation.ALL)
-    names = ", ".join(each.name for each in operations)
-    allowed = f"one that {acl.resource_type.with_article} has: {names}"
-    _require_valid_field(acl.operation in operations, "operation", acl.operation.name, allowed)
+    names = ", ".join(operation.name for operation in operations)
+    allowed_description = f"one that {acl.resource_type.with_article} has: {names}"
+    _require_valid_field(
+        acl.operation in operations, "operation", acl.operation.name, allowed_description
+    )
     if acl.name == ANY and not acl.prefixed:
         return
-    named = acl.resource_type is not ResourceType.CLUSTER
-    _require_valid_field(named, "name", acl.name, f"{ANY} for the cluster, and no prefix")
+    can_have_name = acl.resource_type is not ResourceType.CLUSTER
+    _require_valid_field(can_have_name, "name", acl.name, f"{ANY} for the cluster, and no prefix")
     if acl.resource_type is ResourceType.MQTT_TOPIC:
         if acl.prefixed:
             is_valid = topic_filters.is_valid_prefix
@@ -144,27 +155,38 @@ def _check_acl(acl: Acl) -> None:
         _require_field_matches("name", acl.name, form, _EXCHANGE_DESCRIPTION)
         return
     characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
-    most = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
-    allowed = f"1 to {most} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
-    _require_field_matches("name", acl.name, f"{characters}{{1,{most}}}", allowed)
-
-
-def _require_field_matches(field: str, value: str, form: str, allowed: str) -> None:
-    fits = re.fullmatch(form, value) is not None and value.isprintable()
-    _require_valid_field(fits, field, value, allowed)
-
-
-def _require_in_range(field: str, value: int, low: int, high: int) -> None:
-    _require_valid_field(
-        low <= value <= high, field, value, f"{low} to {high}" if low < high else str(low)
+    characters_max = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
+    allowed_description = (
+        f"1 to {characters_max} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
+    )
+    _require_field_matches(
+        "name", acl.name, f"{characters}{{1,{characters_max}}}", allowed_description
     )
 
 
-def _require_valid_field(holds: bool, field: str, value: str | int, allowed: str) -> None:
-    if not holds:
-        shown = redact_and_truncate(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
+def _require_field_matches(field: str, value: str, pattern: str, allowed_description: str) -> None:
+    is_valid = re.fullmatch(pattern, value) is not None and value.isprintable()
+    _require_valid_field(is_valid, field, value, allowed_description)
+
+
+def _require_in_range(field: str, value: int, minimum: int, maximum: int) -> None:
+    _require_valid_field(
+        minimum <= value <= maximum,
+        field,
+        value,
+        f"{minimum} to {maximum}" if minimum < maximum else str(minimum),
+    )
+
+
+def _require_valid_field(
+    is_valid: bool, field: str, value: str | int, allowed_description: str
+) -> None:
+    if not is_valid:
+        redacted_value = (
+            redact_and_truncate(value, TEXT_CHARACTERS_MAX) if isinstance(value, str) else value
+        )
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"{field} is {shown!r}, it must be {allowed}",
-            {"field": field, "value": str(shown)},
+            f"{field} is {redacted_value!r}, it must be {allowed_description}",
+            {"field": field, "value": str(redacted_value)},
         )

@@ -239,8 +239,11 @@ def without_secrets(entry: AccessEntry) -> AccessEntry:
     """Return the entry without its salts, keys and hashes, so that it can be shown."""
     match entry:
         case User():
-            shown = (ScramCredential(each.mechanism, each.iterations) for each in entry.credentials)
-            return User(entry.name, tuple(shown))
+            redacted_credentials = (
+                ScramCredential(credential.mechanism, credential.iterations)
+                for credential in entry.credentials
+            )
+            return User(entry.name, tuple(redacted_credentials))
         case ApiKey():
             return replace(entry, token_hash=b"")
         case _:

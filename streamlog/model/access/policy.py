@@ -71,13 +71,13 @@ class _AclIndex:
         if acl.deny:
             self._denials.append(acl)
 
-    def matching(self, name: str, prefixed: bool) -> Iterator[Acl]:
+    def matching(self, name: str, is_prefix: bool) -> Iterator[Acl]:
         """Yield the ACLs that apply to the resource `name`.
 
-        With `prefixed`, `name` stands for all resources that begin with it. Yield the ACLs that cover all
+        With `is_prefix`, `name` stands for all resources that begin with it. Yield the ACLs that cover all
         of those, and the denials that cover any.
         """
-        if prefixed:
+        if is_prefix:
             yield from (acl for acl in self._denials if acl.name.startswith(name))
         else:
             yield from self._by_name.get(name, ())
@@ -136,14 +136,14 @@ class AccessPolicy:
 
         A user's list is that of `principals_of`. A role's list has only the role.
         """
-        named = {principal for principal, _ in self._acls} | {
+        named_principals = {principal for principal, _ in self._acls} | {
             USER_PREFIX + user for user in self._roles_by_user
         }
-        for each in sorted({*named, *self._mqtt_acls}):
+        for principal in sorted({*named_principals, *self._mqtt_acls}):
             yield (
-                [each]
-                if each.startswith(ROLE_PREFIX)
-                else self.principals_of(each.removeprefix(USER_PREFIX))
+                [principal]
+                if principal.startswith(ROLE_PREFIX)
+                else self.principals_of(principal.removeprefix(USER_PREFIX))
             )
 
     def decide(
@@ -162,9 +162,9 @@ class AccessPolicy:
         """
         if resource_type is ResourceType.MQTT_TOPIC:
             return self._decide_mqtt_topic(principals, operation, name, prefixed)
-        allowing = None
+        allowing_acl = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
-        by_name_only = (
+        is_exact_name_required = (
             name
             in (
                 ERASURES_TOPIC,
@@ -179,37 +179,49 @@ class AccessPolicy:
         for principal in principals:
             acls = self._acls.get((principal, resource_type))
             for acl in acls.matching(name, prefixed) if acls else ():
-                named = acl.operation in (operation, Operation.ALL)
-                implied = operation is Operation.DESCRIBE and acl.operation in _IMPLY_DESCRIBE
-                if acl.deny and named:
+                is_operation_named = acl.operation in (operation, Operation.ALL)
+                is_operation_implied = (
+                    operation is Operation.DESCRIBE and acl.operation in _IMPLY_DESCRIBE
+                )
+                if acl.deny and is_operation_named:
                     return AccessDecision(principals[0], operation, False, acl)
-                if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
-                    allowing = allowing or acl
+                if (
+                    not acl.deny
+                    and (is_operation_named or is_operation_implied)
+                    and (acl.name == name or not is_exact_name_required)
+                ):
+                    allowing_acl = allowing_acl or acl
         is_for_backups = (
-            by_name_only and name == MAILBOXES_TOPIC
+            is_exact_name_required and name == MAILBOXES_TOPIC
         )  # The rest of the hub needs no more.
-        if allowing is None and (is_for_backups or resource_type not in ORIGINAL_RESOURCE_TYPES):
-            administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
-            allowing = administers.acl if administers.allowed else None
-        return AccessDecision(principals[0], operation, allowing is not None, allowing)
+        if allowing_acl is None and (
+            is_for_backups or resource_type not in ORIGINAL_RESOURCE_TYPES
+        ):
+            admin_decision = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
+            allowing_acl = admin_decision.acl if admin_decision.allowed else None
+        return AccessDecision(principals[0], operation, allowing_acl is not None, allowing_acl)
 
     def _decide_mqtt_topic(
-        self, principals: Sequence[str], operation: Operation, name: str, prefixed: bool
+        self, principals: Sequence[str], operation: Operation, name: str, is_prefix: bool
     ) -> AccessDecision:
-        levels = split_vhost_and_levels(name, prefixed=prefixed)
-        first = principals[0]
+        levels = split_vhost_and_levels(name, prefixed=is_prefix)
+        first_principal = principals[0]
         user = (
-            first.removeprefix(USER_PREFIX) if first.startswith(USER_PREFIX) else USER_PLACEHOLDER
+            first_principal.removeprefix(USER_PREFIX)
+            if first_principal.startswith(USER_PREFIX)
+            else USER_PLACEHOLDER
         )
         acls = [
             acl
-            for each in principals
-            if each in self._mqtt_acls
-            for acl in self._mqtt_acls[each].matching(levels, user)
+            for principal in principals
+            if principal in self._mqtt_acls
+            for acl in self._mqtt_acls[principal].matching(levels, user)
             if acl.operation in (operation, Operation.ALL)
         ]
         exchange = f"{levels[0]}/{TOPIC_EXCHANGE}"
-        if whole := self.decide(principals, operation, ResourceType.EXCHANGE, exchange).acl:
-            acls.append(whole)
-        deciding = max(acls, key=lambda acl: acl.deny, default=None)
-        return AccessDecision(first, operation, bool(deciding and not deciding.deny), deciding)
+        if exchange_acl := self.decide(principals, operation, ResourceType.EXCHANGE, exchange).acl:
+            acls.append(exchange_acl)
+        deciding_acl = max(acls, key=lambda acl: acl.deny, default=None)
+        return AccessDecision(
+            first_principal, operation, bool(deciding_acl and not deciding_acl.deny), deciding_acl
+        )

@@ -66,15 +66,15 @@ def derive_credential(
 
     `salt` must be SALT_BYTES random bytes that are used for this mechanism only.
     """
-    salted = salted_password(mechanism, password, salt, iterations)
-    return credential_from_salted_password(mechanism, salted, salt, iterations)
+    salted_password_hash = salted_password(mechanism, password, salt, iterations)
+    return credential_from_salted_password(mechanism, salted_password_hash, salt, iterations)
 
 
 def credential_from_salted_password(
-    mechanism: str, salted: bytes, salt: bytes, iterations: int
+    mechanism: str, salted_password_hash: bytes, salt: bytes, iterations: int
 ) -> ScramCredential:
     """Return the credential for a salted password, which is the form that Kafka's clients send."""
-    _, stored_key, server_key = _derive_keys(MECHANISMS[mechanism], salted)
+    _, stored_key, server_key = _derive_keys(MECHANISMS[mechanism], salted_password_hash)
     return ScramCredential(mechanism, iterations, salt, stored_key, server_key)
 
 
@@ -109,18 +109,24 @@ class ScramServer:
 
     def final_message(self, client_final: bytes) -> bytes:
         """Verify that the client knows the password, and return the server-final-message."""
-        signed, binding, nonce, proof = _parse_message(_CLIENT_FINAL, client_final, "client-final")
+        message_without_proof, channel_binding, nonce, proof = _parse_message(
+            _CLIENT_FINAL, client_final, "client-final"
+        )
         # Before version 2.6.1, librdkafka prepends its own nonce a second time.
         nonces = (self._nonce, self._client_nonce + self._nonce)
-        if nonce not in nonces or b64decode(binding) != self._gs2_header:
+        if nonce not in nonces or b64decode(channel_binding) != self._gs2_header:
             raise ScramFailed("the client-final-message belongs to another exchange")
         credential = self._credential
-        transcript = self._transcript + b"," + signed
-        digest = MECHANISMS[credential.mechanism]
-        client_key = _xor(b64decode(proof), hmac.digest(credential.stored_key, transcript, digest))
-        if not hmac.compare_digest(hashlib.new(digest, client_key).digest(), credential.stored_key):
+        transcript = self._transcript + b"," + message_without_proof
+        hash_name = MECHANISMS[credential.mechanism]
+        client_key = _xor(
+            b64decode(proof), hmac.digest(credential.stored_key, transcript, hash_name)
+        )
+        if not hmac.compare_digest(
+            hashlib.new(hash_name, client_key).digest(), credential.stored_key
+        ):
             raise ScramFailed("wrong password")
-        return b"v=" + b64encode(hmac.digest(credential.server_key, transcript, digest))
+        return b"v=" + b64encode(hmac.digest(credential.server_key, transcript, hash_name))
 
 
 class ScramClient:
@@ -147,16 +153,16 @@ class ScramClient:
         self._transcript += b"," + server_first
         return b64decode(salt), iterations
 
-    def final_message(self, salted: bytes) -> bytes:
+    def final_message(self, salted_password_hash: bytes) -> bytes:
         """Return SCRAM's client-final-message, which proves that the client knows the salted password."""
-        signed = b"c=%b,r=%b" % (b64encode(_NO_CHANNEL_BINDING), self._nonce)
-        transcript = self._transcript + b"," + signed
-        client_key, stored_key, server_key = _derive_keys(self._hash_name, salted)
+        message_without_proof = b"c=%b,r=%b" % (b64encode(_NO_CHANNEL_BINDING), self._nonce)
+        transcript = self._transcript + b"," + message_without_proof
+        client_key, stored_key, server_key = _derive_keys(self._hash_name, salted_password_hash)
         self._expected_server_final = b"v=" + b64encode(
             hmac.digest(server_key, transcript, self._hash_name)
         )
         proof = _xor(client_key, hmac.digest(stored_key, transcript, self._hash_name))
-        return signed + b",p=" + b64encode(proof)
+        return message_without_proof + b",p=" + b64encode(proof)
 
     def verify(self, server_final: bytes) -> None:
         """Verify the node's proof that it has the user's credential."""
@@ -164,18 +170,18 @@ class ScramClient:
             raise ScramFailed("the node does not have the user's credential")
 
 
-def _derive_keys(digest: str, salted: bytes) -> tuple[bytes, bytes, bytes]:
+def _derive_keys(hash_name: str, salted_password_hash: bytes) -> tuple[bytes, bytes, bytes]:
     """Return SCRAM's ClientKey, StoredKey and ServerKey."""
-    client_key = hmac.digest(salted, b"Client Key", digest)
-    server_key = hmac.digest(salted, b"Server Key", digest)
-    return client_key, hashlib.new(digest, client_key).digest(), server_key
+    client_key = hmac.digest(salted_password_hash, b"Client Key", hash_name)
+    server_key = hmac.digest(salted_password_hash, b"Server Key", hash_name)
+    return client_key, hashlib.new(hash_name, client_key).digest(), server_key
 
 
-def _parse_message(form: re.Pattern[bytes], message: bytes, name: str) -> tuple[bytes, ...]:
-    found = form.fullmatch(message) if len(message) <= MESSAGE_BYTES_MAX else None
-    if found is None:
+def _parse_message(pattern: re.Pattern[bytes], message: bytes, name: str) -> tuple[bytes, ...]:
+    match = pattern.fullmatch(message) if len(message) <= MESSAGE_BYTES_MAX else None
+    if match is None:
         raise ScramFailed(f"{len(message)} bytes are not a {name}-message of RFC 5802")
-    return found.groups()
+    return match.groups()
 
 
 def _xor(proof: bytes, signature: bytes) -> bytes:

@@ -38,8 +38,8 @@ class SharedAccessSignature:
 
     def is_signed_with(self, key: ApiKey) -> bool:
         """Return whether this key made the signature. The comparison takes constant time."""
-        expected = hmac.digest(key.token_hash, self.signed_bytes, "sha256")
-        return hmac.compare_digest(b64encode(expected), self.digest)
+        expected_digest = hmac.digest(key.token_hash, self.signed_bytes, "sha256")
+        return hmac.compare_digest(b64encode(expected_digest), self.digest)
 
 
 def parse_token_fields(token: str) -> dict[str, str]:
@@ -55,14 +55,18 @@ def parse_signature(fields: dict[str, str]) -> SharedAccessSignature | None:
 
     Return None if the field `skn` is not an API key id.
     """
-    resource, digest, expiry, key_id = (fields.get(each, "") for each in ("sr", "sig", "se", "skn"))
+    resource, digest, expiry, key_id = (
+        fields.get(field_name, "") for field_name in ("sr", "sig", "se", "skn")
+    )
     if not re.fullmatch(KEY_ID_PATTERN, key_id):
         return None
     if not re.fullmatch("[0-9]{1,19}", expiry):
-        why = f"se is {expiry!a:.40}, but must be a time in Unix seconds"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"se is {expiry!a:.40}, but must be a time in Unix seconds"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     if not _RESOURCE.fullmatch(url := unquote_plus(resource)):
-        why = f"sr is {url!a:.40}, but must be a URL such as sb://HOST or sb://HOST/QUEUE"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
-    signed = f"{resource}\n{expiry}".encode()
-    return SharedAccessSignature(key_id, url, int(expiry) * 1_000, signed, unquote(digest).encode())
+        error_message = f"sr is {url!a:.40}, but must be a URL such as sb://HOST or sb://HOST/QUEUE"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+    signed_bytes = f"{resource}\n{expiry}".encode()
+    return SharedAccessSignature(
+        key_id, url, int(expiry) * 1_000, signed_bytes, unquote(digest).encode()
+    )

@@ -49,11 +49,13 @@ def split_vhost_and_levels(name: str, *, prefixed: bool = False) -> Levels:
     if name == ANY:
         return ("#",)
     if prefixed:
-        *whole, last = split_vhost_and_levels(name)
-        return (*whole, _LevelPrefix(last) if last else "+", "#")
-    found = _VHOST.match(name)
-    vhost, text = (found[1], name[found.end() :]) if found else (_DEFAULT_VHOST, name)
-    return (vhost, *text.split("/"))
+        *complete_levels, last_level = split_vhost_and_levels(name)
+        return (*complete_levels, _LevelPrefix(last_level) if last_level else "+", "#")
+    vhost_match = _VHOST.match(name)
+    vhost, topic_filter = (
+        (vhost_match[1], name[vhost_match.end() :]) if vhost_match else (_DEFAULT_VHOST, name)
+    )
+    return (vhost, *topic_filter.split("/"))
 
 
 def is_valid_prefix(name: str) -> bool:
@@ -72,7 +74,9 @@ def is_valid_filter(name: str) -> bool:
         name.isprintable()
         and 0 < len("/".join(levels).encode()) <= NAME_BYTES_MAX
         and "#" not in levels[:-1]
-        and all(each in _SPECIAL_LEVELS or not _MISPLACED_WILDCARD.search(each) for each in levels)
+        and all(
+            level in _SPECIAL_LEVELS or not _MISPLACED_WILDCARD.search(level) for level in levels
+        )
     )
 
 
@@ -87,10 +91,10 @@ def acl_name_of_binding_key(vhost: str, pattern: str) -> str:
     The result is the narrowest filter that matches everything that the binding key matches.
     """
     words = pattern.split(".")
-    before = list(takewhile("#".__ne__, words))
-    levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
+    words_before_hash = list(takewhile("#".__ne__, words))
+    levels = ["+" if word == "*" else word and topic_of_key(word) for word in words_before_hash]
     return _qualify_with_vhost(
-        vhost, "/".join(levels + ["#"] * (before != words)) or topic_of_key("")
+        vhost, "/".join(levels + ["#"] * (words_before_hash != words)) or topic_of_key("")
     )
 
 
@@ -104,10 +108,10 @@ def acl_warnings(acl: Acl) -> Iterator[str]:
     """Explain why a valid ACL on MQTT topics may not mean what its author intends."""
     if acl.resource_type is not ResourceType.MQTT_TOPIC or (name := acl.name) == ANY:
         return
-    if (meant := _guess_intended_filter(name)) != name:
+    if (intended_filter := _guess_intended_filter(name)) != name:
         yield (
             f"in {name!r}, dots and > are ordinary characters; for a NATS subject, a Redis channel"
-            f" or a JMS topic, write {meant!r}"
+            f" or a JMS topic, write {intended_filter!r}"
         )
     if name.endswith("/") and not acl.prefixed:
         yield f"{name!r} does not match the topics below it; for those, write '{name}#'"
@@ -135,12 +139,16 @@ def _qualify_with_vhost(vhost: str, text: str) -> str:
     return text if is_plain else f"{part}:{text}"
 
 
-def covers(wide: Levels, narrow: Levels) -> bool:
+def covers(wide_filter: Levels, narrow_filter: Levels) -> bool:
     """Return whether the first filter matches every topic that the second one matches."""
-    for ours, theirs in zip_longest(wide, narrow):
-        if ours == "#":
+    for wide_level, narrow_level in zip_longest(wide_filter, narrow_filter):
+        if wide_level == "#":
             return True
-        if ours is None or theirs in (None, "#") or not _level_covers(ours, theirs):
+        if (
+            wide_level is None
+            or narrow_level in (None, "#")
+            or not _level_covers(wide_level, narrow_level)
+        ):
             return False
     return True
 
@@ -151,12 +159,14 @@ def _level_covers(wide: str, narrow: str) -> bool:
     return wide == "+" or (wide == narrow and not isinstance(narrow, _LevelPrefix))
 
 
-def filters_overlap(first: Levels, second: Levels) -> bool:
+def filters_overlap(first_filter: Levels, second_filter: Levels) -> bool:
     """Return whether some topic matches both filters."""
-    for pair in zip_longest(first, second):
-        if "#" in pair:
+    for level_pair in zip_longest(first_filter, second_filter):
+        if "#" in level_pair:
             return True
-        if None in pair or not (_level_covers(*pair) or _level_covers(*pair[::-1])):
+        if None in level_pair or not (
+            _level_covers(*level_pair) or _level_covers(*level_pair[::-1])
+        ):
             return False
     return True
 
@@ -172,13 +182,14 @@ class MqttAclIndex:
     def add(self, acl: Acl) -> None:
         """Add an ACL on MQTT topics to the index."""
         levels = split_vhost_and_levels(acl.name, prefixed=acl.prefixed)
-        start = tuple(
+        literal_prefix = tuple(
             takewhile(
-                lambda x: x not in _SPECIAL_LEVELS and not isinstance(x, _LevelPrefix), levels
+                lambda level: level not in _SPECIAL_LEVELS and not isinstance(level, _LevelPrefix),
+                levels,
             )
         )
-        self._by_literal_prefix.setdefault(start, []).append((levels, acl))
-        self._prefix_lengths[len(start)] = None
+        self._by_literal_prefix.setdefault(literal_prefix, []).append((levels, acl))
+        self._prefix_lengths[len(literal_prefix)] = None
         if acl.deny:
             self._denials.append((levels, acl))
 
@@ -187,19 +198,21 @@ class MqttAclIndex:
 
         An ACL that allows must cover all requested topics. An ACL that denies applies if it covers any.
         """
-        found = [
-            each
-            for n in self._prefix_lengths
-            for each in self._by_literal_prefix.get(requested_levels[:n], ())
+        candidates = [
+            candidate
+            for prefix_length in self._prefix_lengths
+            for candidate in self._by_literal_prefix.get(requested_levels[:prefix_length], ())
         ]
         if "+" in requested_levels or "#" in requested_levels:
-            found += self._denials
-        for levels, acl in found:
+            candidates += self._denials
+        for levels, acl in candidates:
             # An identity provider's names may contain slashes. As one level, such a name matches
             # no topic, so it cannot reach into the topics of another user.
-            own = user.split("/") if acl.deny else [user]
-            filled = tuple(
-                x for each in levels for x in (own if each == USER_PLACEHOLDER else [each])
+            user_levels = user.split("/") if acl.deny else [user]
+            expanded_levels = tuple(
+                expanded_level
+                for level in levels
+                for expanded_level in (user_levels if level == USER_PLACEHOLDER else [level])
             )
-            if (filters_overlap if acl.deny else covers)(filled, requested_levels):
+            if (filters_overlap if acl.deny else covers)(expanded_levels, requested_levels):
                 yield acl

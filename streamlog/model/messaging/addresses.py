@@ -61,22 +61,22 @@ class Address(NamedTuple):
 
 def parse_address(text: str, *, is_topic: bool = False) -> Address:
     """Parse a STOMP or AMQP 1.0 destination. Raises INVALID_REQUEST."""
-    if (found := _DESTINATION_PATTERN.fullmatch(text)) is None:
+    if (match := _DESTINATION_PATTERN.fullmatch(text)) is None:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"unknown destination {text[:300]!a}; use /queue/NAME, /topic/KEY, /amq/queue/NAME or"
             " /exchange/NAME/KEY",
         )
-    kind = found[1] or found[2] or ("topic" if is_topic else "queue")
-    parts = ["", found[3]]
+    kind = match[1] or match[2] or ("topic" if is_topic else "queue")
+    parts = ["", match[3]]
     if kind.startswith("exchange"):
-        parts = list(found[3].partition("/")[::2])
+        parts = list(match[3].partition("/")[::2])
     if kind.endswith("s"):
-        parts = [unquote(each, errors="surrogateescape") for each in parts]
-    elif found[1]:
-        parts = [each.replace("%2F", "/") for each in parts]
-    for each in parts:
-        check_name("destination", each)
+        parts = [unquote(part, errors="surrogateescape") for part in parts]
+    elif match[1]:
+        parts = [part.replace("%2F", "/") for part in parts]
+    for part in parts:
+        check_name("destination", part)
     exchange = TOPIC_EXCHANGE if kind == "topic" else parts[0]
     key = parts[1]
     return Address(exchange, key, kind == "queue" and not key.startswith(RESERVED_PREFIXES))

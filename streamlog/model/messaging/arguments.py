@@ -135,17 +135,19 @@ def serialize_arguments(arguments: Table | None) -> str:
     """Serialize arguments as the canonical JSON that the catalog stores."""
     text = json.dumps(to_json_value(arguments or {}), sort_keys=True, separators=(",", ":"))
     if len(text) > ARGUMENTS_BYTES_MAX:
-        why = f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return text
 
 
 def parse_arguments(text: str) -> Table:
     """Return the arguments that an operator has given as a JSON object, or as empty text."""
     with suppress(ValueError, RecursionError):
-        parsed = json.loads(text or "{}") if len(text) <= 2 * ARGUMENTS_BYTES_MAX else None
-        if isinstance(parsed, dict) and _nesting_depth(parsed) <= DEPTH_MAX:
-            return parsed
+        arguments = json.loads(text or "{}") if len(text) <= 2 * ARGUMENTS_BYTES_MAX else None
+        if isinstance(arguments, dict) and _nesting_depth(arguments) <= DEPTH_MAX:
+            return arguments
     raise StreamlogError(
         Reason.INVALID_REQUEST,
         f"the arguments {text[:60]!r} must be a JSON object of at most {ARGUMENTS_BYTES_MAX:,} bytes"
@@ -165,16 +167,16 @@ def _nesting_depth(value: object) -> int:
 def queue_options(arguments: str) -> QueueOptions:
     """Parse a queue's serialized arguments. Invalid ones that an older release stored are ignored."""
     values = json.loads(arguments)
-    for name, allowed in (*SERVICE_BUS_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
+    for name, allowed_values in (*SERVICE_BUS_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
         try:
-            checked_argument(values, name, allowed)
+            checked_argument(values, name, allowed_values)
         except StreamlogError:
             del values[name]
-    limit = QUORUM_DELIVERY_LIMIT if values.get("x-queue-type") == "quorum" else -1
-    defaults = QueueOptions(delivery_limit=limit).by_argument_name()
+    delivery_limit = QUORUM_DELIVERY_LIMIT if values.get("x-queue-type") == "quorum" else -1
+    defaults = QueueOptions(delivery_limit=delivery_limit).by_argument_name()
     options = QueueOptions._make(
-        checked_argument(values, name, allowed, defaults[name])
-        for name, allowed in _QUEUE_ARGUMENTS.items()
+        checked_argument(values, name, allowed_values, defaults[name])
+        for name, allowed_values in _QUEUE_ARGUMENTS.items()
     )
     if options.dead_letter_routing_key is not None and options.dead_letter_exchange is None:
         raise _invalid_argument_error(
@@ -195,8 +197,8 @@ def check_new_queue(arguments: str, *, is_transient: bool) -> None:
     if options.requires_session and (
         is_transient or options.max_priority or options.single_active_consumer
     ):
-        why = "it needs a durable queue without x-max-priority and x-single-active-consumer"
-        raise _invalid_argument_error("x-requires-session", why)
+        reason = "it needs a durable queue without x-max-priority and x-single-active-consumer"
+        raise _invalid_argument_error("x-requires-session", reason)
     if options.retry_type and (is_transient or options.requires_session):
         raise _invalid_argument_error(
             "x-delayed-retry-type",
@@ -223,12 +225,12 @@ def parse_consumer_arguments(arguments: Table) -> ConsumerArguments:
 def check_expiration(text: str) -> None:
     """Validate the expiration that a client has given a message."""
     if not (text.isascii() and text.isdigit() and int(text) <= TTL_MS_MAX):
-        why = f"invalid expiration {text!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"invalid expiration {text!a}: it must be 0 to {TTL_MS_MAX:,} milliseconds"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
-def _invalid_argument_error(name: str, why: str) -> StreamlogError:
-    return StreamlogError(Reason.INVALID_REQUEST, f"invalid arg '{name}': {why}")
+def _invalid_argument_error(name: str, reason: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, f"invalid arg '{name}': {reason}")
 
 
 @lru_cache(maxsize=256)
@@ -238,45 +240,53 @@ def exchange_options(type_: str, arguments: str) -> ExchangeOptions:
     if type_ == DELAYED_EXCHANGE_TYPE:
         type_ = checked_argument(values, "x-delayed-type", EXCHANGE_TYPES)
     elif type_ not in EXCHANGE_TYPES:
-        why = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_EXCHANGE_TYPE}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_EXCHANGE_TYPE}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return ExchangeOptions(type_, checked_argument(values, "alternate-exchange", str))
 
 
 def parse_header_binding(arguments: str) -> tuple[bool, dict[str, Any]]:
     """Parse a headers binding. Return whether all its headers must match, and those headers."""
     values = json.loads(arguments)
-    match = checked_argument(values, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all")
+    match_mode = checked_argument(
+        values, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all"
+    )
     values.pop("x-match", None)
-    wanted = {n: v for n, v in values.items() if match.endswith("-x") or not n.startswith("x-")}
-    return match.startswith("all"), wanted
+    headers_to_match = {
+        name: value
+        for name, value in values.items()
+        if match_mode.endswith("-x") or not name.startswith("x-")
+    }
+    return match_mode.startswith("all"), headers_to_match
 
 
 def checked_argument(
-    arguments: Mapping[str, Any], name: str, allowed: _AllowedValues, default: object = None
+    arguments: Mapping[str, Any], name: str, allowed_values: _AllowedValues, default: object = None
 ) -> Any:
     """Return an argument's value, or the default if it is absent. Raises INVALID_REQUEST.
 
-    `allowed` is a range of integers, a tuple of permitted strings, or a type.
+    `allowed_values` is a range of integers, a tuple of permitted strings, or a type.
     """
     if name not in arguments:
         return default
     value = to_json_value(arguments[name])
-    if isinstance(allowed, range):
-        is_valid = type(value) is int and value in allowed
-        expected = f"an integer from {allowed.start:,} to {allowed.stop - 1:,}"
+    if isinstance(allowed_values, range):
+        is_valid = type(value) is int and value in allowed_values
+        allowed_description = (
+            f"an integer from {allowed_values.start:,} to {allowed_values.stop - 1:,}"
+        )
         if name in _DURATION_ARGUMENTS:
-            expected += ", in milliseconds"
-    elif isinstance(allowed, tuple):
-        is_valid = value in allowed
-        expected = f"one of {', '.join(allowed)}"
+            allowed_description += ", in milliseconds"
+    elif isinstance(allowed_values, tuple):
+        is_valid = value in allowed_values
+        allowed_description = f"one of {', '.join(allowed_values)}"
     else:
-        is_valid = type(value) is allowed
-        expected = "text" if allowed is str else "true or false"
+        is_valid = type(value) is allowed_values
+        allowed_description = "text" if allowed_values is str else "true or false"
     if not is_valid:
         raise _invalid_argument_error(
-            name, f"it is {json.dumps(value)[:60]}, but must be {expected}"
+            name, f"it is {json.dumps(value)[:60]}, but must be {allowed_description}"
         )
-    if allowed is str:
+    if allowed_values is str:
         check_name(name, value)
     return value

@@ -35,45 +35,49 @@ def compile_binding_filter(arguments: str) -> MessagePredicate | None:
     if "x-streamlog-" not in arguments:
         return None
     values = json.loads(arguments)
-    tests = list[MessagePredicate]()
+    predicates = list[MessagePredicate]()
     if NO_LOCAL in values:
-        tests.append(lambda message: message.properties.get("client_id", "") != values[NO_LOCAL])
+        predicates.append(
+            lambda message: message.properties.get("client_id", "") != values[NO_LOCAL]
+        )
     if SELECTOR in values:
-        tests.append(compile_selector(str(values[SELECTOR])))
+        predicates.append(compile_selector(str(values[SELECTOR])))
     if SQL_FILTER in values:
-        tests.append(compile_sql_filter(str(values[SQL_FILTER])))
+        predicates.append(compile_sql_filter(str(values[SQL_FILTER])))
     if CORRELATION_FILTER in values:
-        tests.append(_compile_correlation_filter(values[CORRELATION_FILTER]))
-    if len(tests) > 1:
-        return lambda message: all(each(message) for each in tests)
-    return tests[0] if tests else None
+        predicates.append(_compile_correlation_filter(values[CORRELATION_FILTER]))
+    if len(predicates) > 1:
+        return lambda message: all(predicate(message) for predicate in predicates)
+    return predicates[0] if predicates else None
 
 
-def _compile_correlation_filter(wanted: Any) -> MessagePredicate:
+def _compile_correlation_filter(filter_fields: Any) -> MessagePredicate:
     if not (
-        isinstance(wanted, dict)
-        and isinstance(application_properties := wanted.pop("Properties", {}), dict)
+        isinstance(filter_fields, dict)
+        and isinstance(application_properties := filter_fields.pop("Properties", {}), dict)
     ):
         raise _invalid_filter_error("it and its Properties must be objects")
-    if not (wanted or application_properties):
+    if not (filter_fields or application_properties):
         raise _invalid_filter_error("it must name at least one property")
-    for name, value in wanted.items():
+    for name, value in filter_fields.items():
         if name not in SYSTEM_PROPERTIES or not isinstance(value, str):
-            known = ", ".join(SYSTEM_PROPERTIES)
+            supported_names = ", ".join(SYSTEM_PROPERTIES)
             raise _invalid_filter_error(
-                f"it has {name!a:.40}: {value!a:.40}, but takes only text for {known}"
+                f"it has {name!a:.40}: {value!a:.40}, but takes only text for {supported_names}"
             )
         check_name(name, value)
     for name, value in application_properties.items():
         is_integer = isinstance(value, int) and value in INTEGER_RANGES["int64"]
         if not (is_integer or isinstance(value, str | float)):
-            allowed = "text, a 64-bit number, true or false"
+            allowed_description = "text, a 64-bit number, true or false"
             raise _invalid_filter_error(
-                f"the property {name!a:.40} is {value!a:.40}, but must be {allowed}"
+                f"the property {name!a:.40} is {value!a:.40}, but must be {allowed_description}"
             )
-    system = {SYSTEM_PROPERTIES[name]: value for name, value in wanted.items()}.items()
+    system_properties = {
+        SYSTEM_PROPERTIES[name]: value for name, value in filter_fields.items()
+    }.items()
     return lambda message: (
-        system <= message.properties.items()
+        system_properties <= message.properties.items()
         and all(
             compare_values("=", user_property(name, message), value)
             for name, value in application_properties.items()
@@ -81,5 +85,5 @@ def _compile_correlation_filter(wanted: Any) -> MessagePredicate:
     )
 
 
-def _invalid_filter_error(why: str) -> StreamlogError:
-    return StreamlogError(Reason.INVALID_REQUEST, f"invalid correlation filter: {why}")
+def _invalid_filter_error(reason: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, f"invalid correlation filter: {reason}")

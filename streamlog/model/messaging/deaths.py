@@ -23,8 +23,8 @@ REJECTION_HEADERS_HEADER: Final = "x-death-given"
 
 def has_own_dead_letter_queue(queue: str, options: QueueOptions) -> bool:
     """Return whether a queue dead-letters to `QUEUE/$deadletterqueue`, as in Service Bus."""
-    to = options.dead_letter_exchange, options.dead_letter_routing_key
-    return to == ("", dead_letter_queue_name(queue))
+    dead_letter_target = options.dead_letter_exchange, options.dead_letter_routing_key
+    return dead_letter_target == ("", dead_letter_queue_name(queue))
 
 
 def with_rejection_headers(message: Envelope, added_headers: Table) -> Envelope:
@@ -39,14 +39,17 @@ def with_rejection_headers(message: Envelope, added_headers: Table) -> Envelope:
     )
 
 
-def rejection_headers(letter: Envelope) -> Table:
+def rejection_headers(dead_letter: Envelope) -> Table:
     """Return the headers that a consumer added when it rejected the message."""
-    headers = letter.headers or {}
+    headers = dead_letter.headers or {}
     if not (
-        letter.is_dead_letter and isinstance(listed := headers.get(REJECTION_HEADERS_HEADER), list)
+        dead_letter.is_dead_letter
+        and isinstance(header_names := headers.get(REJECTION_HEADERS_HEADER), list)
     ):
         return {}
-    return {name: headers[name] for name in listed if isinstance(name, str) and name in headers}
+    return {
+        name: headers[name] for name in header_names if isinstance(name, str) and name in headers
+    }
 
 
 def make_dead_letter(
@@ -59,23 +62,33 @@ def make_dead_letter(
     """
     headers = dict(message.headers or {})
     properties = dict(message.properties)
-    listed = message.is_dead_letter and headers.get("x-death")
-    copies = headers.get("CC")
-    deaths = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
+    death_header = message.is_dead_letter and headers.get("x-death")
+    cc_routing_keys = headers.get("CC")
+    deaths = (
+        [entry for entry in death_header if isinstance(entry, dict)]
+        if isinstance(death_header, list)
+        else []
+    )
     death: Table = {
         "count": 1,
         "reason": reason,
         "queue": queue,
         "time": Scalar("timestamp", now_ms // 1_000),
         "exchange": message.exchange,
-        "routing-keys": [message.routing_key, *(copies if isinstance(copies, list) else ())],
+        "routing-keys": [
+            message.routing_key,
+            *(cc_routing_keys if isinstance(cc_routing_keys, list) else ()),
+        ],
     }
     if "expiration" in properties:
         death["original-expiration"] = properties.pop("expiration")
-    for index, each in enumerate(deaths):
-        if (each.get("queue"), each.get("reason")) == (queue, reason):
-            count = to_json_value(each.get("count"))
-            death = {**each, "count": count % (1 << 62) + 1 if isinstance(count, int) else 1}
+    for index, earlier_death in enumerate(deaths):
+        if (earlier_death.get("queue"), earlier_death.get("reason")) == (queue, reason):
+            count = to_json_value(earlier_death.get("count"))
+            death = {
+                **earlier_death,
+                "count": count % (1 << 62) + 1 if isinstance(count, int) else 1,
+            }
             del deaths[index]
             break
     deaths = [death, *deaths][:DEATH_ENTRIES_MAX]
@@ -87,9 +100,9 @@ def make_dead_letter(
         key = message.routing_key
     else:
         headers.pop("CC", None)
-    unattended = takewhile(lambda each: each.get("reason") != REJECTED, deaths)
-    letter = Envelope(
+    deaths_since_rejection = takewhile(lambda entry: entry.get("reason") != REJECTED, deaths)
+    dead_letter = Envelope(
         options.dead_letter_exchange or "", key, properties, headers, is_dead_letter=True
     )
-    letter.protocol_details = message.protocol_details
-    return letter, [str(each.get("queue")) for each in unattended]
+    dead_letter.protocol_details = message.protocol_details
+    return dead_letter, [str(entry.get("queue")) for entry in deaths_since_rejection]

@@ -104,7 +104,7 @@ class Envelope:
         """Return the headers by their names in lower case."""
         if self._lower_case_headers is None:
             self._lower_case_headers = {
-                name.lower(): each for name, each in (self.headers or {}).items()
+                name.lower(): value for name, value in (self.headers or {}).items()
             }
         return self._lower_case_headers
 
@@ -116,60 +116,71 @@ class Envelope:
 
     def _record_without_body(self) -> Record:
         record = Record(key=to_bytes(self.routing_key) or None)
-        add = record.headers.add
+        add_header = record.headers.add
         properties = self.properties
         for name, header in _HEADER_BY_PROPERTY.items():
             if name in properties:
-                add(name=header, value=to_bytes(str(properties[name])))
+                add_header(name=header, value=to_bytes(str(properties[name])))
         if self.exchange:
-            add(name=_EXCHANGE, value=to_bytes(self.exchange))
+            add_header(name=_EXCHANGE, value=to_bytes(self.exchange))
         if self.is_dead_letter:
-            add(name=_DIED)
+            add_header(name=_DIED)
         if self.protocol_details:
-            add(name=_ORIGINAL, value=self.protocol_details)
-        own: Table = {}
-        more: Table = {}
+            add_header(name=_ORIGINAL, value=self.protocol_details)
+        separate_headers: Table = {}
+        overflow_headers: Table = {}
         for name, value in (self.headers or {}).items():
-            fits = (
+            can_be_separate = (
                 name not in _RESERVED_HEADERS
                 and name.isprintable()
-                and len(own) < SEPARATE_HEADERS_MAX
+                and len(separate_headers) < SEPARATE_HEADERS_MAX
             )
-            (own if fits else more)[name] = value
-        if more or self.headers == {}:
-            own[_OVERFLOW_HEADERS] = more
-        types = {}
-        for name, value in own.items():
+            (separate_headers if can_be_separate else overflow_headers)[name] = value
+        if overflow_headers or self.headers == {}:
+            separate_headers[_OVERFLOW_HEADERS] = overflow_headers
+        types_by_name = {}
+        for name, value in separate_headers.items():
             if value is None or isinstance(value, str):
-                add(name=name, value=None if value is None else to_bytes(value))
+                add_header(name=name, value=None if value is None else to_bytes(value))
             else:
-                types[name] = describe_type(value)
-                data = (
+                types_by_name[name] = describe_type(value)
+                encoded_value = (
                     value if isinstance(value, bytes) else _to_json(to_json_value(value)).encode()
                 )
-                add(name=name, value=data)
-        if types:
-            add(name=_TYPES, value=_to_json(types).encode())
+                add_header(name=name, value=encoded_value)
+        if types_by_name:
+            add_header(name=_TYPES, value=_to_json(types_by_name).encode())
         return record
 
     @classmethod
     def from_record(cls, record: Record) -> Envelope:
         """Build the envelope of any record. A malformed special header is kept as a plain text header."""
-        raw = {h.name: h.value or (b"" if h.HasField("value") else None) for h in record.headers}
-        exchange = raw.pop(_EXCHANGE, None) or b""
-        has_died = raw.pop(_DIED, b"") is None
-        original = raw.pop(_ORIGINAL, None) or b""
+        raw_headers = {
+            record_header.name: record_header.value
+            or (b"" if record_header.HasField("value") else None)
+            for record_header in record.headers
+        }
+        exchange = raw_headers.pop(_EXCHANGE, None) or b""
+        is_dead_letter = raw_headers.pop(_DIED, b"") is None
+        protocol_details = raw_headers.pop(_ORIGINAL, None) or b""
         properties = dict[str, Any]()
-        for header in list(filter(_PROPERTY_BY_HEADER.__contains__, raw)):
+        for header in list(filter(_PROPERTY_BY_HEADER.__contains__, raw_headers)):
             name = _PROPERTY_BY_HEADER[header]
-            data = (raw[header] or b"")[:TEXT_BYTES_MAX]
-            end = NUMBER_PROPERTIES.get(name)
-            if end is None or (data.isdigit() and int(data) < end):
-                properties[name] = to_text(data) if end is None else int(data)
-                del raw[header]
+            raw_value = (raw_headers[header] or b"")[:TEXT_BYTES_MAX]
+            number_limit = NUMBER_PROPERTIES.get(name)
+            if number_limit is None or (raw_value.isdigit() and int(raw_value) < number_limit):
+                properties[name] = to_text(raw_value) if number_limit is None else int(raw_value)
+                del raw_headers[header]
         key = to_text(record.key[:TEXT_BYTES_MAX])
-        headers = _decode_headers(raw) if raw else None
-        return cls(to_text(exchange[:TEXT_BYTES_MAX]), key, properties, headers, has_died, original)
+        headers = _decode_headers(raw_headers) if raw_headers else None
+        return cls(
+            to_text(exchange[:TEXT_BYTES_MAX]),
+            key,
+            properties,
+            headers,
+            is_dead_letter,
+            protocol_details,
+        )
 
 
 def decode_message(data: bytes) -> tuple[Envelope, bytes]:
@@ -186,15 +197,21 @@ def _cached_envelope(data: bytes) -> Envelope:
     return Envelope.from_record(Record.FromString(data))
 
 
-def _decode_headers(raw: dict[str, bytes | None]) -> Table:
-    headers: dict[str, Any] = {n: None if v is None else to_text(v) for n, v in raw.items()}
-    if max(map(len, map(str.encode, raw))) > TEXT_BYTES_MAX:  # Only Kafka's names can be longer.
-        return {to_text(name.encode()[:TEXT_BYTES_MAX]): each for name, each in headers.items()}
+def _decode_headers(raw_headers: dict[str, bytes | None]) -> Table:
+    headers: dict[str, Any] = {
+        name: None if value is None else to_text(value) for name, value in raw_headers.items()
+    }
+    if (
+        max(map(len, map(str.encode, raw_headers))) > TEXT_BYTES_MAX
+    ):  # Only Kafka's names can be longer.
+        return {to_text(name.encode()[:TEXT_BYTES_MAX]): value for name, value in headers.items()}
     try:
-        types = {**json.loads(headers.pop(_TYPES))} if _TYPES in headers else {}
-        for name, kind in types.items():
+        types_by_name = {**json.loads(headers.pop(_TYPES))} if _TYPES in headers else {}
+        for name, kind in types_by_name.items():
             headers[name] = (
-                raw[name] if kind == "bytes" else from_json_value(json.loads(headers[name]), kind)
+                raw_headers[name]
+                if kind == "bytes"
+                else from_json_value(json.loads(headers[name]), kind)
             )
     except (KeyError, TypeError, ValueError, RecursionError):
         pass  # Another producer has written the record, and the remaining headers stay text.
@@ -205,16 +222,16 @@ def _decode_headers(raw: dict[str, bytes | None]) -> Table:
 
 def expiration_ms(record: Record) -> int | None:
     """Return the time to live that a message's record asks for in a queue, or None if it has none."""
-    if (headers := record.headers) and (first := headers[0]).name == _EXPIRATION:
-        if first.value == ALREADY_EXPIRED.encode():
+    if (headers := record.headers) and (first_header := headers[0]).name == _EXPIRATION:
+        if first_header.value == ALREADY_EXPIRED.encode():
             return -60_000  # This is more than any allowance for the time that storing takes.
-        return int(digits) if (digits := first.value[:20]).isdigit() else None
+        return int(digits) if (digits := first_header.value[:20]).isdigit() else None
     return None
 
 
 def group_id(record: Record) -> bytes | None:
     """Return the message group of a record's message, or None if it has none."""
-    for each in record.headers[:2]:
-        if each.name == _GROUP_ID:
-            return each.value
+    for header in record.headers[:2]:
+        if header.name == _GROUP_ID:
+            return header.value
     return None

@@ -30,15 +30,17 @@ def compile_glob(pattern: str) -> Callable[[str], bool]:
         else:
             parts[-1] += b"." if token[0] == b"?" else re.escape(token[3])
     # A part between two stars may take its first occurrence, so it never has to be tried again.
-    middle = b"".join(b"(?>.*?%s)" % each for each in parts[1:-1])
-    end = b".*" + parts[-1] if len(parts) > 1 else b""
-    matches = re.compile(parts[0] + middle + end, re.DOTALL).fullmatch
+    middle_regex = b"".join(b"(?>.*?%s)" % part for part in parts[1:-1])
+    end_regex = b".*" + parts[-1] if len(parts) > 1 else b""
+    matches = re.compile(parts[0] + middle_regex + end_regex, re.DOTALL).fullmatch
     return lambda name: matches(to_bytes(name)) is not None
 
 
 def _character_class_regex(members: bytes, *, is_negated: bool) -> bytes:
-    ends = map(b"".join, _CLASS_MEMBER.findall(members))
-    if ranges := b"".join(rb"\x%02x-\x%02x" % (min(each), max(each)) for each in ends):
+    range_endpoints = map(b"".join, _CLASS_MEMBER.findall(members))
+    if ranges := b"".join(
+        rb"\x%02x-\x%02x" % (min(endpoints), max(endpoints)) for endpoints in range_endpoints
+    ):
         return b"[%s%s]" % (b"^" if is_negated else b"", ranges)
     return b"." if is_negated else b"(?!)"
 

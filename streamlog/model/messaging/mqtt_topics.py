@@ -19,8 +19,10 @@ def key_of_topic(topic: str) -> str:
     """Convert an MQTT topic to its routing key of `amq.topic`. Raises INVALID_REQUEST."""
     check_name("MQTT topic", topic)
     if not topic or "+" in topic or "#" in topic or "\0" in topic:
-        why = f"the MQTT topic {topic!a} must not be empty, or contain +, # or a null character"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"the MQTT topic {topic!a} must not be empty, or contain +, # or a null character"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return topic.translate(_SWAP_SEPARATORS)
 
 
@@ -30,7 +32,7 @@ def pattern_of_filter(text: str) -> str:
     levels = text.split("/")
     if levels[-1] == "#":
         levels.pop()
-    literal = "".join(each for each in levels if each != "+")
+    literal = "".join(level for level in levels if level != "+")
     if not text or "+" in literal or "#" in literal or "\0" in literal:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -62,11 +64,11 @@ def to_amqp_wildcards(key: str) -> str:
 
 def explain_foreign_wildcards(exchange: str, key: str) -> str:
     """Explain the mistake if a binding key has the wildcards of MQTT or NATS, or else return ""."""
-    if exchange != TOPIC_EXCHANGE or (meant := to_amqp_wildcards(key)) == key:
+    if exchange != TOPIC_EXCHANGE or (intended_key := to_amqp_wildcards(key)) == key:
         return ""
     mistake = (
         "ends in the NATS wildcard >, which does"
         if key.endswith(">")
         else "is an MQTT filter, whose wildcards do"
     )
-    return f"the key {key!r} {mistake} not work in a binding key; the equivalent key is {meant!r}"
+    return f"the key {key!r} {mistake} not work in a binding key; the equivalent key is {intended_key!r}"

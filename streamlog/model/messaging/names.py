@@ -44,12 +44,14 @@ _REPLY_QUEUE: Final = re.compile(re.escape(DIRECT_REPLY_TO) + r"\.([0-9]{1,9})\.
 _HASH_SUFFIX: Final = re.compile(r"--[0-9a-f]{20}\Z")
 
 
-def check_name(what: str, name: str) -> None:
+def check_name(name_kind: str, name: str) -> None:
     """Raise INVALID_REQUEST unless the name is valid UTF-8 of at most NAME_BYTES_MAX bytes."""
-    data = name.encode(errors="replace")
-    if len(data) > NAME_BYTES_MAX or data.decode() != name:
-        why = f"the {what} {name[:300]!a} must be at most {NAME_BYTES_MAX} bytes of valid UTF-8"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    encoded_name = name.encode(errors="replace")
+    if len(encoded_name) > NAME_BYTES_MAX or encoded_name.decode() != name:
+        error_message = (
+            f"the {name_kind} {name[:300]!a} must be at most {NAME_BYTES_MAX} bytes of valid UTF-8"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def check_not_native(queue: str) -> None:
@@ -59,9 +61,9 @@ def check_not_native(queue: str) -> None:
     it.
     """
     if queue.startswith(NATIVE_PREFIX):
-        why = f"{queue!a} is a native queue, which you can only consume here"
+        error_message = f"{queue!a} is a native queue, which you can only consume here"
         hint = f"send messages to its topic as {TOPIC_PREFIX}NAME, and manage it with `streamlog queue`"
-        raise StreamlogError(Reason.RESOURCE_RESERVED, f"{why}; {hint}")
+        raise StreamlogError(Reason.RESOURCE_RESERVED, f"{error_message}; {hint}")
 
 
 def stored_name(vhost: str, queue: str) -> str:
@@ -94,7 +96,7 @@ def user_queue_name(user: str, *parts: str) -> str:
     With a single empty part, the result is the prefix of all that user's queue names.
     """
     return USER_QUEUE_PREFIX + ".".join(
-        _sanitize(each, "a-zA-Z0-9_-", 45) for each in (user, *parts)
+        _sanitize(part, "a-zA-Z0-9_-", 45) for part in (user, *parts)
     )
 
 
@@ -105,7 +107,7 @@ def reply_queue_name(node_id: int, random_bits: int) -> str:
 
 def node_of_reply_queue(name: str) -> int:
     """Return the node that an address for direct replies names, or 0 for any other name."""
-    return int(found[1]) if (found := _REPLY_QUEUE.fullmatch(name)) else 0
+    return int(match[1]) if (match := _REPLY_QUEUE.fullmatch(name)) else 0
 
 
 def _vhost_component(vhost: str) -> str:
@@ -116,7 +118,7 @@ def _vhost_component(vhost: str) -> str:
 
 def _sanitize(name: str, alphabet: str, length_max: int, *, is_taken: bool = False) -> str:
     """Restrict a name to an alphabet and a length. A changed name gets a hash, to keep it unique."""
-    kept = re.sub(f"[^{alphabet}]", "_", name)[:length_max]
-    if kept == name and not (is_taken or _HASH_SUFFIX.search(name)):
+    sanitized_name = re.sub(f"[^{alphabet}]", "_", name)[:length_max]
+    if sanitized_name == name and not (is_taken or _HASH_SUFFIX.search(name)):
         return name
-    return f"{kept}--{hashlib.sha256(to_bytes(name)).hexdigest()[:20]}"
+    return f"{sanitized_name}--{hashlib.sha256(to_bytes(name)).hexdigest()[:20]}"

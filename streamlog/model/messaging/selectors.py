@@ -64,8 +64,8 @@ class SelectorParser:
 
     def __init__(self, text: str) -> None:
         if len(text) > self.characters_max:
-            why = f"it has {len(text):,} characters, and the limit is {self.characters_max:,}"
-            raise StreamlogError(Reason.INVALID_REQUEST, f"invalid {self.language_name}: {why}")
+            reason = f"it has {len(text):,} characters, and the limit is {self.characters_max:,}"
+            raise StreamlogError(Reason.INVALID_REQUEST, f"invalid {self.language_name}: {reason}")
         self._text = text
         self._depth = 0
         self._tokens: list[str] = ["", *reversed(self._tokenize(text))]
@@ -85,21 +85,23 @@ class SelectorParser:
         )
 
     def _parse_operator_chain(
-        self, operand: Callable[[], Expression], operators: Mapping[str, Callable[[Any, Any], Any]]
+        self,
+        parse_operand: Callable[[], Expression],
+        operators: Mapping[str, Callable[[Any, Any], Any]],
     ) -> Expression:
         """Parse operands that are joined by left-associative operators of equal precedence."""
-        first = operand()
-        rest = []
+        first_operand = parse_operand()
+        later_operations = []
         while token := self._accept_token(*operators):
-            rest.append((operators[token], operand()))
+            later_operations.append((operators[token], parse_operand()))
 
         def evaluate(message: Envelope) -> Any:
-            value = first(message)
-            for combine, each in rest:
-                value = combine(value, each(message))
+            value = first_operand(message)
+            for combine, next_operand in later_operations:
+                value = combine(value, next_operand(message))
             return value
 
-        return evaluate if rest else first
+        return evaluate if later_operations else first_operand
 
     def _parse_negation(self) -> Expression:
         return (
@@ -109,28 +111,31 @@ class SelectorParser:
         )
 
     def _parse_comparison(self) -> Expression:
-        left = self._parse_sum()
+        left_operand = self._parse_sum()
         if sign := self._accept_token(*_COMPARISONS):
-            right = self._parse_sum()
-            return lambda message: compare_values(sign, left(message), right(message))
+            right_operand = self._parse_sum()
+            return lambda message: compare_values(
+                sign, left_operand(message), right_operand(message)
+            )
         if self._accept_token("IS"):
             is_not = bool(self._accept_token("NOT"))
             self._expect_token("NULL")
-            return lambda message: (left(message) is None) != is_not
+            return lambda message: (left_operand(message) is None) != is_not
         if not self._accept_token("NOT"):
-            return self._parse_membership(left) or left
-        if (test := self._parse_membership(left)) is None:
+            return self._parse_membership(left_operand) or left_operand
+        if (test := self._parse_membership(left_operand)) is None:
             raise self._unexpected_token_error("BETWEEN, IN or LIKE")
         return _negate_expression(test)
 
-    def _parse_membership(self, left: Expression) -> Expression | None:
-        """Parse a BETWEEN, IN or LIKE test of `left`, or return None if none follows."""
+    def _parse_membership(self, left_operand: Expression) -> Expression | None:
+        """Parse a BETWEEN, IN or LIKE test of `left_operand`, or return None if none follows."""
         if self._accept_token("BETWEEN"):
-            low = self._parse_sum()
+            lower_bound = self._parse_sum()
             self._expect_token("AND")
-            high = self._parse_sum()
-            return lambda m: _and(
-                compare_values(">=", v := left(m), low(m)), compare_values("<=", v, high(m))
+            upper_bound = self._parse_sum()
+            return lambda message: _and(
+                compare_values(">=", value := left_operand(message), lower_bound(message)),
+                compare_values("<=", value, upper_bound(message)),
             )
         if self._accept_token("IN"):
             self._expect_token("(")
@@ -138,13 +143,13 @@ class SelectorParser:
             while self._accept_token(","):
                 texts.add(self._parse_string())
             self._expect_token(")")
-            return partial(_evaluate_text_test, left, texts.__contains__)
+            return partial(_evaluate_text_test, left_operand, texts.__contains__)
         if self._accept_token("LIKE"):
             pattern = self._parse_string()
             escape = self._parse_string() if self._accept_token("ESCAPE") else None
             if escape is not None and len(escape) != 1:
                 raise self._syntax_error(f"ESCAPE needs one character, and has {escape!r}")
-            return partial(_evaluate_text_test, left, _compile_like(pattern, escape))
+            return partial(_evaluate_text_test, left_operand, _compile_like(pattern, escape))
         return None
 
     def _parse_sum(self) -> Expression:
@@ -162,13 +167,13 @@ class SelectorParser:
 
     def _parse_operand(self) -> Expression:
         if sign := self._accept_token("+", "-"):
-            signed = self._parse_nested(self._parse_operand)
+            operand = self._parse_nested(self._parse_operand)
             factor = int(sign + "1")
-            return lambda message: apply_arithmetic(operator.mul, factor, signed(message))
+            return lambda message: apply_arithmetic(operator.mul, factor, operand(message))
         if self._accept_token("("):
-            inner = self._parse_nested(self._parse_disjunction)
+            inner_expression = self._parse_nested(self._parse_disjunction)
             self._expect_token(")")
-            return inner
+            return inner_expression
         token = self._tokens[-1]
         value = object()
         if word := self._accept_token(*_CONSTANTS):
@@ -224,20 +229,20 @@ class SelectorParser:
             raise self._unexpected_token_error(description or repr(token))
         self._tokens.pop()
 
-    def _unexpected_token_error(self, wanted: str) -> StreamlogError:
-        found = ascii(self._tokens[-1][:40]) if self._tokens[-1] else "the end"
-        return self._syntax_error(f"expected {wanted}, but found {found}")
+    def _unexpected_token_error(self, expected_description: str) -> StreamlogError:
+        actual_token = ascii(self._tokens[-1][:40]) if self._tokens[-1] else "the end"
+        return self._syntax_error(f"expected {expected_description}, but found {actual_token}")
 
-    def _syntax_error(self, why: str) -> StreamlogError:
+    def _syntax_error(self, reason: str) -> StreamlogError:
         return StreamlogError(
-            Reason.INVALID_REQUEST, f"invalid {self.language_name} {self._text[:200]!a}: {why}"
+            Reason.INVALID_REQUEST, f"invalid {self.language_name} {self._text[:200]!a}: {reason}"
         )
 
 
 def _identifier_expression(name: str) -> Expression:
     if name == "JMSDeliveryMode":
-        return lambda m: (
-            "PERSISTENT" if m.properties.get("delivery_mode") == 2 else "NON_PERSISTENT"
+        return lambda message: (
+            "PERSISTENT" if message.properties.get("delivery_mode") == 2 else "NON_PERSISTENT"
         )
     if name in _PROPERTIES:
         return lambda message: message.properties.get(*_PROPERTIES[name])
@@ -249,12 +254,16 @@ def _identifier_expression(name: str) -> Expression:
     return header
 
 
-def _and(left: Any, right: Any) -> bool | None:
-    return False if left is False or right is False else (left is True and right is True) or None
+def _and(left_value: Any, right_value: Any) -> bool | None:
+    return (
+        False
+        if left_value is False or right_value is False
+        else (left_value is True and right_value is True) or None
+    )
 
 
-def _or(left: Any, right: Any) -> bool | None:
-    return _not(_and(_not(left), _not(right)))
+def _or(left_value: Any, right_value: Any) -> bool | None:
+    return _not(_and(_not(left_value), _not(right_value)))
 
 
 def _not(value: Any) -> bool | None:
@@ -265,47 +274,55 @@ def _negate_expression(condition: Expression) -> Expression:
     return lambda message: _not(condition(message))
 
 
-def _are_numbers(left: Any, right: Any) -> bool:
-    return type(left) in (int, float) and type(right) in (int, float)
+def _are_numbers(left_value: Any, right_value: Any) -> bool:
+    return type(left_value) in (int, float) and type(right_value) in (int, float)
 
 
-def compare_values(sign: str, left: Any, right: Any) -> bool | None:
+def compare_values(sign: str, left_value: Any, right_value: Any) -> bool | None:
     """Compare two values. Values of unlike types are neither equal nor unequal."""
-    if left is None or right is None:
+    if left_value is None or right_value is None:
         return None
-    is_alike = type(left) is type(right) and (isinstance(left, str) or sign in ("=", "<>"))
-    return (is_alike or _are_numbers(left, right)) and _COMPARISONS[sign](left, right)
+    is_alike = type(left_value) is type(right_value) and (
+        isinstance(left_value, str) or sign in ("=", "<>")
+    )
+    return (is_alike or _are_numbers(left_value, right_value)) and _COMPARISONS[sign](
+        left_value, right_value
+    )
 
 
-def apply_arithmetic(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
+def apply_arithmetic(function: Callable[[Any, Any], Any], left_value: Any, right_value: Any) -> Any:
     """Apply an arithmetic operator as Java does, where integers wrap around at 64 bits."""
-    result = function(left, right) if _are_numbers(left, right) else None
+    result = function(left_value, right_value) if _are_numbers(left_value, right_value) else None
     return (result + (1 << 63)) % (1 << 64) - (1 << 63) if isinstance(result, int) else result
 
 
-def _divide(left: float, right: float) -> float | None:
+def _divide(dividend: float, divisor: float) -> float | None:
     """Divide without rounding, as ActiveMQ does."""
-    return left / right if right else None
+    return dividend / divisor if divisor else None
 
 
 def _evaluate_text_test(
-    left: Expression, test: Callable[[str], bool | None], message: Envelope
+    left_operand: Expression, test: Callable[[str], bool | None], message: Envelope
 ) -> bool | None:
-    return None if (value := left(message)) is None else isinstance(value, str) and test(value)
+    return (
+        None if (value := left_operand(message)) is None else isinstance(value, str) and test(value)
+    )
 
 
 def _compile_like(pattern: str, escape: str | None) -> Callable[[str], bool | None]:
     pieces = [""]
     characters = iter(pattern)
-    for each in characters:
-        if each == escape:
-            pieces[-1] += re.escape(next(characters, each))
-        elif each == "%":
+    for character in characters:
+        if character == escape:
+            pieces[-1] += re.escape(next(characters, character))
+        elif character == "%":
             pieces.append("")
         else:
-            pieces[-1] += "." if each == "_" else re.escape(each)
+            pieces[-1] += "." if character == "_" else re.escape(character)
     # The first place where a middle piece fits is always right, so its group is atomic.
-    middle = "".join(f"(?>.*?{each})" for each in pieces[1:-1])
-    end = f".*{pieces[-1]}" if len(pieces) > 1 else ""
-    whole = re.compile(pieces[0] + middle + end, re.DOTALL)
-    return lambda v: bool(whole.fullmatch(v)) if len(v) * len(pattern) <= LIKE_STEPS_MAX else None
+    middle_regex = "".join(f"(?>.*?{piece})" for piece in pieces[1:-1])
+    end_regex = f".*{pieces[-1]}" if len(pieces) > 1 else ""
+    regex = re.compile(pieces[0] + middle_regex + end_regex, re.DOTALL)
+    return lambda text: (
+        bool(regex.fullmatch(text)) if len(text) * len(pattern) <= LIKE_STEPS_MAX else None
+    )

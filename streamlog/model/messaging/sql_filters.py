@@ -59,11 +59,11 @@ class _FilterParser(SelectorParser):
     characters_max = FILTER_CHARACTERS_MAX
 
     def _tokenize(self, text: str) -> list[str]:
-        return ["<>" if each == "!=" else each for each in _TOKEN.findall(text)]
+        return ["<>" if word == "!=" else word for word in _TOKEN.findall(text)]
 
-    def _parse_membership(self, left: Expression) -> Expression | None:
+    def _parse_membership(self, left_operand: Expression) -> Expression | None:
         if not self._accept_token("IN"):
-            return super()._parse_membership(left)
+            return super()._parse_membership(left_operand)
         self._expect_token("(")
         choices = [self._parse_nested(self._parse_sum)]
         while self._accept_token(","):
@@ -71,15 +71,17 @@ class _FilterParser(SelectorParser):
         self._expect_token(")")
 
         def is_among(message: Envelope) -> bool | None:
-            value = left(message)
-            results = {compare_values("=", value, each(message)) for each in choices}
+            value = left_operand(message)
+            results = {compare_values("=", value, choice(message)) for choice in choices}
             return True in results or (None if None in results else False)
 
         return is_among
 
     def _parse_sum(self) -> Expression:
         functions = {"*": operator.mul, "/": _quotient, "%": _remainder}
-        products = {sign: partial(apply_arithmetic, each) for sign, each in functions.items()}
+        products = {
+            sign: partial(apply_arithmetic, function) for sign, function in functions.items()
+        }
         sums: dict[str, Any] = {
             "+": _add_or_concatenate,
             "-": partial(apply_arithmetic, operator.sub),
@@ -92,7 +94,9 @@ class _FilterParser(SelectorParser):
         if self._accept_token_pair("EXISTS", "("):
             is_system, name = self._parse_scoped_name()
             self._expect_token(")")
-            return lambda m: name in (m.properties if is_system else m.lower_case_headers())
+            return lambda message: (
+                name in (message.properties if is_system else message.lower_case_headers())
+            )
         if self._accept_token_pair("PROPERTY", "(") or self._accept_token_pair("P", "("):
             name = self._parse_string()
             self._expect_token(")")
@@ -102,7 +106,11 @@ class _FilterParser(SelectorParser):
         if not (self._tokens[-1].startswith("[") or self._tokens[-2:-1] == ["."]):
             return super()._parse_operand()
         is_system, name = self._parse_scoped_name()
-        return (lambda m: m.properties.get(name)) if is_system else self._property_expression(name)
+        return (
+            (lambda message: message.properties.get(name))
+            if is_system
+            else self._property_expression(name)
+        )
 
     def _parse_scoped_name(self) -> tuple[bool, str]:
         """Return whether the next name is a system property, and its name in the envelope."""
@@ -115,9 +123,9 @@ class _FilterParser(SelectorParser):
         if self._accept_token("."):
             raise self._syntax_error("the scopes are sys and user; write a name with dots as [a.b]")
         if is_system and name.lower() not in _SYSTEM_PROPERTIES_LOWER:
-            known = ", ".join(SYSTEM_PROPERTIES)
+            supported_names = ", ".join(SYSTEM_PROPERTIES)
             raise self._syntax_error(
-                f"the system property {name!a:.40} is not supported; use {known}"
+                f"the system property {name!a:.40} is not supported; use {supported_names}"
             )
         return is_system, _SYSTEM_PROPERTIES_LOWER[name.lower()] if is_system else name.lower()
 
@@ -134,17 +142,21 @@ class _FilterParser(SelectorParser):
         )
 
 
-def _add_or_concatenate(left: Any, right: Any) -> Any:
-    if isinstance(left, str) and isinstance(right, str):
-        return left + right if len(left) + len(right) <= JOINED_CHARACTERS_MAX else None
-    return apply_arithmetic(operator.add, left, right)
+def _add_or_concatenate(left_value: Any, right_value: Any) -> Any:
+    if isinstance(left_value, str) and isinstance(right_value, str):
+        return (
+            left_value + right_value
+            if len(left_value) + len(right_value) <= JOINED_CHARACTERS_MAX
+            else None
+        )
+    return apply_arithmetic(operator.add, left_value, right_value)
 
 
-def _quotient(left: float, right: float) -> float | None:
-    if isinstance(left, int) and isinstance(right, int) and right:
-        return abs(left) // abs(right) * (1 if (left < 0) == (right < 0) else -1)
-    return left / right if right else None
+def _quotient(dividend: float, divisor: float) -> float | None:
+    if isinstance(dividend, int) and isinstance(divisor, int) and divisor:
+        return abs(dividend) // abs(divisor) * (1 if (dividend < 0) == (divisor < 0) else -1)
+    return dividend / divisor if divisor else None
 
 
-def _remainder(left: float, right: float) -> float | None:
-    return abs(left) % abs(right) * (-1 if left < 0 else 1) if right else None
+def _remainder(dividend: float, divisor: float) -> float | None:
+    return abs(dividend) % abs(divisor) * (-1 if dividend < 0 else 1) if divisor else None

@@ -51,9 +51,9 @@ def to_json_value(value: Value) -> Any:
     if isinstance(value, Scalar):
         return list(value.value) if value.kind == "decimal" else value.value
     if isinstance(value, dict):
-        return {name: to_json_value(each) for name, each in value.items()}
+        return {name: to_json_value(member) for name, member in value.items()}
     if isinstance(value, list):
-        return [to_json_value(each) for each in value]
+        return [to_json_value(element) for element in value]
     return b64encode(value).decode() if isinstance(value, bytes) else value
 
 
@@ -68,9 +68,9 @@ def describe_type(value: Value) -> Any:
     if isinstance(value, Scalar):
         return value.kind
     if isinstance(value, dict):
-        return {name: describe_type(each) for name, each in value.items()}
+        return {name: describe_type(member) for name, member in value.items()}
     if isinstance(value, list):
-        return [describe_type(each) for each in value]
+        return [describe_type(element) for element in value]
     return "bytes" if isinstance(value, bytes) else _TYPE_NAMES[type(value)]
 
 
@@ -89,17 +89,22 @@ def from_json_value(value: Any, kind: Any, depth: int = 0) -> Value:
             return int(value) if kind == "int64" else Scalar(kind, int(value))
         case "float32", float() if not _FLOAT32_MAX < abs(value) < float("inf"):
             return Scalar(kind, value)
-        case "decimal", [int(places), int(digits)] if not (places >> 8 or digits >> 32):
-            return Scalar(kind, (places, digits))
+        case "decimal", [int(decimal_places), int(digits)] if not (
+            decimal_places >> 8 or digits >> 32
+        ):
+            return Scalar(kind, (decimal_places, digits))
         case "bytes", str():
             return b64decode(value)
         case list(), list() if depth < DEPTH_MAX:
             return [
-                from_json_value(each, its, depth + 1) for each, its in zip(value, kind, strict=True)
+                from_json_value(element, element_kind, depth + 1)
+                for element, element_kind in zip(value, kind, strict=True)
             ]
-        case dict(), dict() if depth < DEPTH_MAX and all(len(to_bytes(n)) < 1 << 8 for n in value):
+        case dict(), dict() if depth < DEPTH_MAX and all(
+            len(to_bytes(name)) < 1 << 8 for name in value
+        ):
             return {
-                name: from_json_value(each, kind.get(name), depth + 1)
-                for name, each in value.items()
+                name: from_json_value(member, kind.get(name), depth + 1)
+                for name, member in value.items()
             }
     raise ValueError("a value does not have its stated type")

@@ -81,29 +81,33 @@ class ControllersSetting(Setting[tuple[tuple[int, str], ...]]):
         )
 
     def parse(self, text: str) -> tuple[tuple[int, str], ...]:
-        pairs: list[tuple[int, str]] = []
+        controllers: list[tuple[int, str]] = []
         for part in text.split(",") if text else []:
-            identity, at, address = part.strip().partition("@")
-            if not at or not (identity.isascii() and identity.isdigit()) or len(identity) > 10:
+            node_id_text, at_sign, address = part.strip().partition("@")
+            if (
+                not at_sign
+                or not (node_id_text.isascii() and node_id_text.isdigit())
+                or len(node_id_text) > 10
+            ):
                 raise invalid_value_error(self.key, text, self.allowed_values)
-            pairs.append((int(identity), address))
-        return self.check(tuple(pairs))
+            controllers.append((int(node_id_text), address))
+        return self.check(tuple(controllers))
 
     def check(self, value: object) -> tuple[tuple[int, str], ...]:
         """Validate the pairs, and return them sorted by node id."""
         if not isinstance(value, tuple) or len(value) > CONTROLLERS_MAX:
             raise invalid_value_error(self.key, value, self.allowed_values)
-        for pair in value:
-            if not (isinstance(pair, tuple) and len(pair) == 2):
+        for controller in value:
+            if not (isinstance(controller, tuple) and len(controller) == 2):
                 raise invalid_value_error(self.key, value, self.allowed_values)
-            node_id, address = pair
+            node_id, address = controller
             if not isinstance(node_id, int) or not 1 <= node_id < 2**31:
                 raise invalid_value_error(self.key, value, self.allowed_values)
             if not isinstance(address, str) or split_address(address) is None:
                 raise invalid_value_error(self.key, value, self.allowed_values)
-        if len({pair[0] for pair in value}) != len(value):
+        if len({controller[0] for controller in value}) != len(value):
             raise invalid_value_error(self.key, value, self.allowed_values)
-        if len({pair[1] for pair in value}) != len(value):
+        if len({controller[1] for controller in value}) != len(value):
             raise invalid_value_error(self.key, value, self.allowed_values)
         return tuple(sorted(value))
 
@@ -128,8 +132,8 @@ class ListenerConfig:
         return PROTOCOLS[self.protocol].api.name
 
     def __str__(self) -> str:
-        advertised = "" if self.advertised in {"", self.bind} else f"/{self.advertised}"
-        return f"{self.name}={self.protocol}@{self.bind}{advertised}"
+        advertised_suffix = "" if self.advertised in {"", self.bind} else f"/{self.advertised}"
+        return f"{self.name}={self.protocol}@{self.bind}{advertised_suffix}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,40 +151,46 @@ class ListenersSetting(Setting[tuple[ListenerConfig, ...]]):
     def parse(self, text: str) -> tuple[ListenerConfig, ...]:
         listeners = []
         for part in text.split(",") if text else []:
-            name, equals, rest = part.strip().partition("=")
-            protocol, at, addresses = rest.partition("@")
-            bind, slash, advertised = addresses.partition("/")
-            if not equals or not at or (slash and not advertised):
+            name, equals_sign, definition = part.strip().partition("=")
+            protocol, at_sign, addresses = definition.partition("@")
+            bind_address, slash, advertised_address = addresses.partition("/")
+            if not equals_sign or not at_sign or (slash and not advertised_address):
                 raise invalid_value_error(self.key, text, self.allowed_values)
-            listeners.append(ListenerConfig(name, protocol, bind, advertised))
+            listeners.append(ListenerConfig(name, protocol, bind_address, advertised_address))
         return self.check(tuple(listeners))
 
     def check(self, value: object) -> tuple[ListenerConfig, ...]:
         """Validate the listeners, and return them with their advertised addresses filled in."""
         if not isinstance(value, tuple) or len(value) > LISTENERS_MAX:
             raise invalid_value_error(self.key, value, self.allowed_values)
-        names = list(RESERVED_LISTENER_NAMES)
-        checked = []
-        for each in value:
-            if not isinstance(each, ListenerConfig):
+        taken_names = list(RESERVED_LISTENER_NAMES)
+        checked_listeners = []
+        for listener in value:
+            if not isinstance(listener, ListenerConfig):
                 raise invalid_value_error(self.key, value, self.allowed_values)
-            if not _LISTENER_NAME.fullmatch(each.name):
-                allowed = "a name of at most 32 lower-case letters, digits and hyphens, starting with a letter"
-                raise invalid_value_error(self.key, each, allowed)
-            if each.name in names:
+            if not _LISTENER_NAME.fullmatch(listener.name):
+                allowed_description = "a name of at most 32 lower-case letters, digits and hyphens, starting with a letter"
+                raise invalid_value_error(self.key, listener, allowed_description)
+            if listener.name in taken_names:
                 raise invalid_value_error(
-                    self.key, each, f"a unique name other than {', '.join(RESERVED_LISTENER_NAMES)}"
+                    self.key,
+                    listener,
+                    f"a unique name other than {', '.join(RESERVED_LISTENER_NAMES)}",
                 )
-            if each.protocol not in PROTOCOLS:
+            if listener.protocol not in PROTOCOLS:
                 raise invalid_value_error(
-                    self.key, each, f"a protocol that is one of {', '.join(PROTOCOLS)}"
+                    self.key, listener, f"a protocol that is one of {', '.join(PROTOCOLS)}"
                 )
-            for address in (each.bind, each.advertised or each.bind):
+            for address in (listener.bind, listener.advertised or listener.bind):
                 if split_address(address) is None:
-                    raise invalid_value_error(self.key, each, f"{_ADDRESS_FORM}, not {address!r}")
-            names.append(each.name)
-            checked.append(replace(each, advertised=each.advertised or each.bind))
-        return tuple(checked)
+                    raise invalid_value_error(
+                        self.key, listener, f"{_ADDRESS_FORM}, not {address!r}"
+                    )
+            taken_names.append(listener.name)
+            checked_listeners.append(
+                replace(listener, advertised=listener.advertised or listener.bind)
+            )
+        return tuple(checked_listeners)
 
     def format(self, value: object) -> str:
         return ",".join(map(str, self.check(value)))

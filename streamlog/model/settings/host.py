@@ -62,8 +62,10 @@ class NodeIdsSetting(Setting[tuple[int, ...]]):
     def check(self, value: object) -> tuple[int, ...]:
         if not isinstance(value, tuple):
             raise invalid_value_error(self.key, value, self.allowed_values)
-        valid = {each for each in value if isinstance(each, int) and 1 <= each < 2**31}
-        if not len(value) == len(valid) < PROCESSES_MAX:
+        valid_node_ids = {
+            node_id for node_id in value if isinstance(node_id, int) and 1 <= node_id < 2**31
+        }
+        if not len(value) == len(valid_node_ids) < PROCESSES_MAX:
             raise invalid_value_error(self.key, ",".join(map(str, value)), self.allowed_values)
         return value
 
@@ -71,6 +73,6 @@ class NodeIdsSetting(Setting[tuple[int, ...]]):
         return ",".join(map(str, self.check(value)))
 
 
-def default_node_ids(first: int, count: int) -> list[int]:
+def default_node_ids(first_node_id: int, count: int) -> list[int]:
     """Return default ids for `count` nodes that run on one host, such as 2, 1002 and 2002."""
-    return [first + index * NODE_ID_STEP for index in range(count)]
+    return [first_node_id + index * NODE_ID_STEP for index in range(count)]

@@ -198,13 +198,13 @@ def overrides_from_kafka_settings(
     """
     overrides: dict[str, str] = {}
     for name in sorted(values, key=lambda name: name != _TIMESTAMP_DIFFERENCE):
-        declared, native = _parse_kafka_value(name, values[name])
-        overrides |= dict.fromkeys(native_keys_for_kafka_setting(name), native)
+        kafka_value, native_value = _parse_kafka_value(name, values[name])
+        overrides |= dict.fromkeys(native_keys_for_kafka_setting(name), native_value)
         majority = replication_factor // 2 + 1
         # Kafka, too, waits for no more replicas than there are.
-        if name == _MIN_IN_SYNC and min(int(declared), replication_factor) > majority:
-            why = f"writes wait for a majority of {replication_factor} replicas"
-            raise invalid_value_error(name, declared, f"1 to {majority}, as {why}")
+        if name == _MIN_IN_SYNC and min(int(kafka_value), replication_factor) > majority:
+            reason = f"writes wait for a majority of {replication_factor} replicas"
+            raise invalid_value_error(name, kafka_value, f"1 to {majority}, as {reason}")
     return overrides
 
 
@@ -226,14 +226,14 @@ def overrides_from_kafka_prefixed(
 
     A number above streamlog's maximum becomes unlimited, or else that maximum.
     """
-    native = {}
+    native_overrides = {}
     for name in names:
         if (text := overrides.get(DECLARED_KEY_PREFIX + name)) is not None:
             setting = TOPIC_SETTINGS[name]
             if isinstance(setting, IntegerSetting) and int(text) > setting.maximum:
                 text = str(setting.unlimited or setting.maximum)
-            native[name] = text
-    return native
+            native_overrides[name] = text
+    return native_overrides
 
 
 def is_declaration(key: str) -> bool:
@@ -247,8 +247,8 @@ def is_declaration(key: str) -> bool:
 def check_kafka_prefixed_override(key: str, text: str) -> None:
     """Raise INVALID_CONFIG unless a `kafka.NAME` override has a valid value in its canonical form."""
     name = key.removeprefix(DECLARED_KEY_PREFIX)
-    if text != (declared := _parse_kafka_value(name, text)[0]):
-        raise invalid_value_error(key, text, f"write it as {declared!r}")
+    if text != (canonical_text := _parse_kafka_value(name, text)[0]):
+        raise invalid_value_error(key, text, f"write it as {canonical_text!r}")
 
 
 def is_kafka_setting_ignored(name: str, text: str) -> bool:
@@ -274,7 +274,7 @@ def config_to_kafka_settings(config: TopicConfig, replication_factor: int) -> di
         is_endless = name.endswith((".max.ms", MAX_COMPACTION_LAG)) and text == str(UNLIMITED)
         values[name] = str(_LONG_MAX) if is_endless else _KAFKA_VALUE_BY_NATIVE.get(text, text)
     if not config.remote_storage_enable:  # The local limits are not in force.
-        values |= {name: each.format(each.default) for name, each in TIER_SETTINGS.items()}
+        values |= {name: setting.format(setting.default) for name, setting in TIER_SETTINGS.items()}
     for name in TIER_SETTINGS:  # Kafka refuses -1 unless the whole retention is unlimited too.
         values[name] = "-2" if values[name] == str(UNLIMITED) else values[name]
     return dict(sorted(values.items()))
@@ -292,8 +292,11 @@ def values_set_by_kafka_clients(
         if is_declaration(key):
             name = key.removeprefix(DECLARED_KEY_PREFIX)
             with suppress(StreamlogError):  # The replication factor may have changed.
-                native = overrides_from_kafka_settings({name: text}, replication_factor)
-                if not native or any(config.value_text(k) == v for k, v in native.items()):
+                native_overrides = overrides_from_kafka_settings({name: text}, replication_factor)
+                if not native_overrides or any(
+                    config.value_text(native_key) == native_value
+                    for native_key, native_value in native_overrides.items()
+                ):
                     values[name] = text
     return values
 
@@ -312,13 +315,17 @@ def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
 
     The second text is empty if the setting maps to none of streamlog's own.
     """
-    keys = native_keys_for_kafka_setting(name)
+    native_keys = native_keys_for_kafka_setting(name)
     if raw_text is None:
         raise invalid_value_error(name, "null", "give a value, or leave the setting out")
     text = raw_text.strip()
-    known = TOPIC_SETTINGS[keys[0]] if keys else DERIVED_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
-    setting = replace(known, key=name)
-    if not keys:
+    base_setting = (
+        TOPIC_SETTINGS[native_keys[0]]
+        if native_keys
+        else DERIVED_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
+    )
+    setting = replace(base_setting, key=name)
+    if not native_keys:
         if (value := setting.parse(text)) is True and name in _REFUSED_IF_TRUE:
             raise invalid_value_error(
                 name, text, f"{_REFUSED_IF_TRUE[name]}; leave it out, or set it to false"
@@ -335,13 +342,15 @@ def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
     if setting.unlimited is not None and text.isdecimal() and len(text) <= len(str(_LONG_MAX)):
         # Kafka's users write 0 for "at once", and a huge number for "never".
         number = int(text)
-        native = UNLIMITED if number > setting.maximum else max(number, setting.minimum)
-        return str(number), str(native)
+        native_value = UNLIMITED if number > setting.maximum else max(number, setting.minimum)
+        return str(number), str(native_value)
     return (str(setting.parse(text)),) * 2
 
 
 def _parse_choice(setting: ChoiceSetting, text: str) -> str:
-    native = {_KAFKA_VALUE_BY_NATIVE.get(word, word): word for word in setting.choices}
+    native_by_kafka_value = {
+        _KAFKA_VALUE_BY_NATIVE.get(word, word): word for word in setting.choices
+    }
     if setting.key == "compression.type":
-        native |= dict.fromkeys(_PASS_THROUGH_CODECS, "producer")
-    return native[replace(setting, choices=tuple(native)).parse(text)]
+        native_by_kafka_value |= dict.fromkeys(_PASS_THROUGH_CODECS, "producer")
+    return native_by_kafka_value[replace(setting, choices=tuple(native_by_kafka_value)).parse(text)]

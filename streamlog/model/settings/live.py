@@ -44,26 +44,26 @@ class LiveSettings:
         """Call `listener` with the complete new settings after each change."""
         self._listeners.append(listener)
 
-    def apply(self, wanted: NodeConfig) -> SettingsChange:
-        """Adopt the settings of `wanted` that can change at runtime, and report which need a restart.
+    def apply(self, new_config: NodeConfig) -> SettingsChange:
+        """Adopt the settings of `new_config` that can change at runtime, and report which need a restart.
 
         Raises StreamlogError(INVALID_CONFIG), and changes nothing, if the new values conflict with the
         settings that cannot change.
         """
-        changed: dict[str, str] = {}
-        need_restart: dict[str, str] = {}
+        changed_settings: dict[str, str] = {}
+        restart_only_changes: dict[str, str] = {}
         values: dict[str, object] = {}
         for key, setting in NODE_SETTINGS.items():
-            value = getattr(wanted, field_name_of(key))
+            value = getattr(new_config, field_name_of(key))
             if value == getattr(self._current, field_name_of(key)):
                 continue
             if setting.live:
-                changed[key] = setting.format(value)
+                changed_settings[key] = setting.format(value)
                 values[field_name_of(key)] = value
             else:
-                need_restart[key] = setting.format(value)
-        if changed:
+                restart_only_changes[key] = setting.format(value)
+        if changed_settings:
             self._current = replace(self._current, **values)  # type: ignore[arg-type]
             for listener in self._listeners:
                 listener(self._current)
-        return SettingsChange(changed, need_restart)
+        return SettingsChange(changed_settings, restart_only_changes)

@@ -627,9 +627,9 @@ class NodeConfig:
 
     def __post_init__(self) -> None:
         """Validate the settings and fill in implied values. Raises StreamlogError(INVALID_CONFIG)."""
-        for key, each in NODE_SETTINGS.items():
+        for key, node_setting in NODE_SETTINGS.items():
             object.__setattr__(
-                self, field_name_of(key), each.check(getattr(self, field_name_of(key)))
+                self, field_name_of(key), node_setting.check(getattr(self, field_name_of(key)))
             )
         for key, value in implied_security_settings(self).items():
             object.__setattr__(self, field_name_of(key), value)
@@ -653,12 +653,12 @@ class NodeConfig:
             raise invalid_value_error(
                 "peer.port", self.peer_port, f"a port other than that of bind ({self.bind})"
             )
-        for other, port in (("bind", port_of(self.bind)), ("peer.port", self.peer_port)):
+        for other_setting, port in (("bind", port_of(self.bind)), ("peer.port", self.peer_port)):
             if port and self.operations_bind.endswith(f":{port}"):
                 raise invalid_value_error(
                     "operations.bind",
                     self.operations_bind,
-                    f"a port other than that of {other} ({port})",
+                    f"a port other than that of {other_setting} ({port})",
                 )
         self._check_listeners()
         if not self.advertised:
@@ -670,35 +670,39 @@ class NodeConfig:
         if not self.controllers:
             object.__setattr__(self, "controllers", ((self.node_id, self.advertised),))
         if self.bootstrap and not self.is_controller:
-            listed = ", ".join(str(node_id) for node_id, _ in self.controllers)
+            controller_ids = ", ".join(str(node_id) for node_id, _ in self.controllers)
             raise invalid_value_error(
                 "new.cluster",
                 "true",
-                f"only on a controller, and node {self.node_id} is not among the controllers {listed}",
+                f"only on a controller, and node {self.node_id} is not among the controllers {controller_ids}",
             )
 
     def _check_listeners(self) -> None:
         """Reject a listener whose port is taken, that clients cannot reach, or that is misnamed."""
-        taken = {
+        names_by_port = {
             port_of(self.bind): "bind",
             self.peer_port: "peer.port",
             port_of(self.operations_bind or ":0"): "operations.bind",
         }
-        for each in self.listeners:
-            port = port_of(each.bind)
-            if port and port in taken:
-                allowed = f"a port other than that of {taken[port]} ({port})"
-                raise invalid_value_error("listeners", each, allowed)
-            taken[port] = each.name
-            if is_wildcard_address(host_of(each.advertised)) or not port_of(each.advertised):
-                allowed = "an advertised address that clients can reach: name=protocol@host:port/host:port"
-                raise invalid_value_error("listeners", each, allowed)
-        names = [each.name for each in self.listeners if each.api != GRPC]
+        for listener in self.listeners:
+            port = port_of(listener.bind)
+            if port and port in names_by_port:
+                allowed_description = f"a port other than that of {names_by_port[port]} ({port})"
+                raise invalid_value_error("listeners", listener, allowed_description)
+            names_by_port[port] = listener.name
+            if is_wildcard_address(host_of(listener.advertised)) or not port_of(
+                listener.advertised
+            ):
+                allowed_description = "an advertised address that clients can reach: name=protocol@host:port/host:port"
+                raise invalid_value_error("listeners", listener, allowed_description)
+        names = [listener.name for listener in self.listeners if listener.api != GRPC]
         for name in proxies_by_listener(self.proxy_protocol):
             if name not in names:
-                known = ", ".join(names) or "there is none"
-                allowed = f"use the name of one of `listeners` that is not for gRPC ({known})"
-                raise invalid_value_error("proxy.protocol", name, allowed)
+                valid_names = ", ".join(names) or "there is none"
+                allowed_description = (
+                    f"use the name of one of `listeners` that is not for gRPC ({valid_names})"
+                )
+                raise invalid_value_error("proxy.protocol", name, allowed_description)
 
     @property
     def client_listeners(self) -> tuple[ListenerConfig, ...]:
@@ -710,7 +714,9 @@ class NodeConfig:
 
     def accepts_plain_passwords(self, listener_name: str) -> bool:
         """Return whether this listener accepts logins that send the password itself, unlike SCRAM."""
-        listener = next(each for each in self.listeners if each.name == listener_name)
+        listener = next(
+            candidate for candidate in self.listeners if candidate.name == listener_name
+        )
         is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
         return is_local or listener.protocol not in CLEAR_TEXT_PROTOCOLS
 
@@ -730,8 +736,8 @@ class NodeConfig:
 
         Raises StreamlogError(INVALID_CONFIG).
         """
-        parsed = parse_settings(values, NODE_SETTINGS, "a node")
-        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
+        values_by_key = parse_settings(values, NODE_SETTINGS, "a node")
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in values_by_key.items()}
         return cls(**fields)
 
 

@@ -23,8 +23,10 @@ class WebOrigin(NamedTuple):
 
 def parse_origin(text: str) -> WebOrigin | None:
     """Return the parts of scheme://host or scheme://host:port, or None for any other text."""
-    scheme, _, rest = text.lower().removesuffix("/").partition("://")
-    address = split_address(rest) or split_address(f"{rest}:{_DEFAULT_PORTS.get(scheme, 0)}")
+    scheme, _, host_and_port = text.lower().removesuffix("/").partition("://")
+    address = split_address(host_and_port) or split_address(
+        f"{host_and_port}:{_DEFAULT_PORTS.get(scheme, 0)}"
+    )
     return WebOrigin(scheme, *address) if address and scheme.replace("-", "").isalnum() else None
 
 
@@ -42,8 +44,8 @@ class OriginsSetting(Setting[str]):
     def check(self, value: object) -> str:
         if not isinstance(value, str) or value.count(",") >= ORIGINS_MAX:
             raise invalid_value_error(self.key, value, self.allowed_values)
-        entries = [each.strip() for each in value.split(",")] if value else []
-        for each in entries:
-            if each != ANY_ORIGIN and parse_origin(each) is None:
-                raise invalid_value_error(self.key, each, self.allowed_values)
+        entries = [entry.strip() for entry in value.split(",")] if value else []
+        for origin in entries:
+            if origin != ANY_ORIGIN and parse_origin(origin) is None:
+                raise invalid_value_error(self.key, origin, self.allowed_values)
         return ",".join(entries)

@@ -47,4 +47,4 @@ class ProxiesSetting(Setting[str]):
             proxies = proxies_by_listener(value)
         except ValueError:
             raise invalid_value_error(self.key, value, self.allowed_values) from None
-        return ",".join(f"{name}={each}" for name in proxies for each in proxies[name])
+        return ",".join(f"{name}={network}" for name in proxies for network in proxies[name])

@@ -50,18 +50,22 @@ def parse_quantity(text: str, unit: str) -> int | None:
     if re.fullmatch(rf"-?[0-9]{{1,{DIGITS_MAX}}}", text):
         return int(text)
     if unit == "ms":
-        known = _MS_BY_UNIT
+        factors_by_unit = _MS_BY_UNIT
     elif unit in {"bytes", "bytes/s"}:
         text = text.lower().removesuffix(unit.removeprefix("bytes"))
-        known = _BYTES_BY_UNIT
+        factors_by_unit = _BYTES_BY_UNIT
     else:
         return None
     parts = _NUMBER_WITH_UNIT.findall(text)
-    if not parts or _NUMBER_WITH_UNIT.sub("", text) or any(name not in known for _, name in parts):
+    if (
+        not parts
+        or _NUMBER_WITH_UNIT.sub("", text)
+        or any(name not in factors_by_unit for _, name in parts)
+    ):
         return None
     if len(parts) > 1 and unit != "ms":
         return None
-    total = sum(Fraction(number) * known[name] for number, name in parts)
+    total = sum(Fraction(number) * factors_by_unit[name] for number, name in parts)
     return int(total) if total.denominator == 1 else None
 
 

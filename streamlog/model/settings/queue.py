@@ -136,16 +136,16 @@ class QueueConfig:
 
         Raises StreamlogError(INVALID_CONFIG).
         """
-        parsed = parse_settings(overrides, QUEUE_SETTINGS, "a queue")
-        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
+        values_by_key = parse_settings(overrides, QUEUE_SETTINGS, "a queue")
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in values_by_key.items()}
         return cls(**fields)
 
     def overrides(self) -> dict[str, str]:
         """Return the text of every setting that differs from its default, by key."""
         return {
-            key: each.format(value)
-            for key, each in QUEUE_SETTINGS.items()
-            if (value := getattr(self, field_name_of(key))) != each.default
+            key: queue_setting.format(value)
+            for key, queue_setting in QUEUE_SETTINGS.items()
+            if (value := getattr(self, field_name_of(key))) != queue_setting.default
         }
 
 

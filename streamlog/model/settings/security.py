@@ -75,7 +75,7 @@ def implied_security_settings(config: SecuritySettingsSource) -> dict[str, str]:
             config["admin.password.file"]
             or config["oidc.issuer"]
             or values.get("bind.protocol", config["bind.protocol"]) != GRPC
-            or any(each.protocol in MUTUAL_TLS_PROTOCOLS for each in config["listeners"])
+            or any(listener.protocol in MUTUAL_TLS_PROTOCOLS for listener in config["listeners"])
         )
         values["authentication"] = "required" if needs_login else "off"
     return values
@@ -83,9 +83,9 @@ def implied_security_settings(config: SecuritySettingsSource) -> dict[str, str]:
 
 def check_security(config: SecuritySettingsSource) -> None:
     """Raise INVALID_CONFIG if the security settings are incomplete or expose an unsecured node."""
-    for key, needed in _REQUIRED_BY_SETTING.items():
+    for key, required_keys in _REQUIRED_BY_SETTING.items():
         if value := config[key]:
-            _require_companion_settings(config, key, value, needed)
+            _require_companion_settings(config, key, value, required_keys)
     if config["peer.tls"] != "off":
         _require_companion_settings(config, "peer.tls", config["peer.tls"], _PEER_FILES)
     _require_companion_settings(
@@ -94,8 +94,10 @@ def check_security(config: SecuritySettingsSource) -> None:
         config["bind.protocol"],
         _REQUIRED_BY_PROTOCOL[config["bind.protocol"]],
     )
-    for each in config["listeners"]:
-        _require_companion_settings(config, "listeners", each, _REQUIRED_BY_PROTOCOL[each.protocol])
+    for listener in config["listeners"]:
+        _require_companion_settings(
+            config, "listeners", listener, _REQUIRED_BY_PROTOCOL[listener.protocol]
+        )
     for key in ("oidc.issuer", "oidc.jwks.url"):
         if (url := config[key]) and not is_https_or_loopback_url(url):
             raise invalid_value_error(key, url, "an https:// URL, or http:// with a loopback host")
@@ -113,16 +115,20 @@ def missing_security_settings(config: SecuritySettingsSource) -> list[str]:
     A listener without TLS on loopback is acceptable, because its traffic stays on the machine and its
     callers must still log in.
     """
-    missing = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
-    for each in config.client_listeners:
-        if each.protocol in CLEAR_TEXT_PROTOCOLS and not is_loopback(host_of(each.bind)):
-            named = f"{PROTOCOLS[each.protocol].with_tls.name} on the listener {each.name}"
-            missing.append(
-                f"bind.protocol = {GRPC_TLS}" if each.name == CLIENTS_LISTENER else named
+    missing_settings = [] if config["peer.tls"] == "required" else ["peer.tls = required"]
+    for listener in config.client_listeners:
+        if listener.protocol in CLEAR_TEXT_PROTOCOLS and not is_loopback(host_of(listener.bind)):
+            listener_requirement = (
+                f"{PROTOCOLS[listener.protocol].with_tls.name} on the listener {listener.name}"
+            )
+            missing_settings.append(
+                f"bind.protocol = {GRPC_TLS}"
+                if listener.name == CLIENTS_LISTENER
+                else listener_requirement
             )
     if config["authentication"] != "required":
-        missing.append("authentication = required")
-    return missing
+        missing_settings.append("authentication = required")
+    return missing_settings
 
 
 def is_https_or_loopback_url(url: str) -> bool:
@@ -138,28 +144,32 @@ def is_https_or_loopback_url(url: str) -> bool:
 
 
 def _require_companion_settings(
-    config: SecuritySettingsSource, key: str, value: object, needed: tuple[str, ...]
+    config: SecuritySettingsSource, key: str, value: object, required_keys: tuple[str, ...]
 ) -> None:
-    if missing := [each for each in needed if not config[each]]:
-        instead = " (certs.dir names all files at once)" if missing[0] in CERTS_DIR_FILES else ""
+    if missing_keys := [required_key for required_key in required_keys if not config[required_key]]:
+        certs_dir_hint = (
+            " (certs.dir names all files at once)" if missing_keys[0] in CERTS_DIR_FILES else ""
+        )
         raise invalid_value_error(
-            key, value, f"only together with {' and '.join(missing)}{instead}"
+            key, value, f"only together with {' and '.join(missing_keys)}{certs_dir_hint}"
         )
 
 
 def _refuse_unsecured_public_bind(config: SecuritySettingsSource) -> None:
-    loopback = "a loopback address (127.0.0.0/8, ::1, localhost)"
-    missing = missing_security_settings(config)
-    for each in config.client_listeners:
-        if missing and not is_loopback(host_of(each.bind)):
+    loopback_description = "a loopback address (127.0.0.0/8, ::1, localhost)"
+    missing_settings = missing_security_settings(config)
+    for listener in config.client_listeners:
+        if missing_settings and not is_loopback(host_of(listener.bind)):
             raise invalid_value_error(
-                "bind" if each.name == CLIENTS_LISTENER else "listeners",
-                each.bind,
-                f"{loopback} while the node lacks {', '.join(missing)}. To secure it, run `streamlog"
+                "bind" if listener.name == CLIENTS_LISTENER else "listeners",
+                listener.bind,
+                f"{loopback_description} while the node lacks {', '.join(missing_settings)}. To secure it, run `streamlog"
                 " certs init` and set certs.dir and admin.password.file. To allow any address without"
                 " that, set insecure",
             )
-    exposed = config["operations.bind"] and not is_loopback(host_of(config["operations.bind"]))
-    if exposed and not (config["operations.tls"] or config["operations.insecure"]):
-        allowed = f"{loopback}, unless operations.tls or operations.insecure is set"
-        raise invalid_value_error("operations.bind", config["operations.bind"], allowed)
+    is_exposed = config["operations.bind"] and not is_loopback(host_of(config["operations.bind"]))
+    if is_exposed and not (config["operations.tls"] or config["operations.insecure"]):
+        allowed_description = (
+            f"{loopback_description}, unless operations.tls or operations.insecure is set"
+        )
+        raise invalid_value_error("operations.bind", config["operations.bind"], allowed_description)

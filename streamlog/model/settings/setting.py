@@ -98,27 +98,33 @@ class Setting(ABC, Generic[T]):
 
 def setting(kind: Setting[T], documentation: str, *, live: bool = False) -> T:
     """Declare a dataclass field as a setting. The key is derived from the field's name."""
-    described = replace(kind, documentation=documentation, live=live)
-    return field(default=kind.default, metadata={"setting": described})
+    documented_setting = replace(kind, documentation=documentation, live=live)
+    return field(default=kind.default, metadata={"setting": documented_setting})
 
 
 def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
     """Return the settings that the dataclass declares, by key."""
-    keys = {each: resolve_renamed_key(each.name.replace("_", ".")) for each in fields(config)}
+    keys_by_field = {
+        config_field: resolve_renamed_key(config_field.name.replace("_", "."))
+        for config_field in fields(config)
+    }
     return MappingProxyType(
-        {key: replace(each.metadata["setting"], key=key) for each, key in keys.items()}
+        {
+            key: replace(config_field.metadata["setting"], key=key)
+            for config_field, key in keys_by_field.items()
+        }
     )
 
 
-def invalid_value_error(key: str, value: object, allowed: str) -> StreamlogError:
+def invalid_value_error(key: str, value: object, allowed_description: str) -> StreamlogError:
     """Return the error for a value that is not allowed. It names the key, the value and the range."""
-    shown = str(value)
-    if len(shown) > TEXT_CHARACTERS_MAX:
-        shown = redact_and_truncate(shown, TEXT_CHARACTERS_MAX) + "…"
+    value_text = str(value)
+    if len(value_text) > TEXT_CHARACTERS_MAX:
+        value_text = redact_and_truncate(value_text, TEXT_CHARACTERS_MAX) + "…"
     return StreamlogError(
         Reason.INVALID_CONFIG,
-        f"{key} = {shown!r} is not allowed: {allowed}",
-        {"key": key, "value": shown, "allowed": allowed},
+        f"{key} = {value_text!r} is not allowed: {allowed_description}",
+        {"key": key, "value": value_text, "allowed": allowed_description},
     )
 
 
@@ -136,23 +142,25 @@ class IntegerSetting(Setting[int]):
 
     @property
     def allowed_values(self) -> str:
-        allowed = f"{self.minimum} to {self.maximum}"
+        description = f"{self.minimum} to {self.maximum}"
         if self.unit:
-            allowed += f" {self.unit}"
+            description += f" {self.unit}"
         if self.unit in _EXAMPLE_BY_UNIT:
-            low, high = (format_quantity(end, self.unit) for end in (self.minimum, self.maximum))
-            allowed += f" ({low} to {high})"
+            minimum_text, maximum_text = (
+                format_quantity(end, self.unit) for end in (self.minimum, self.maximum)
+            )
+            description += f" ({minimum_text} to {maximum_text})"
         if self.unlimited is not None:
-            allowed += f", or {UNLIMITED_WORDS[0]} ({self.unlimited})"
-        return allowed
+            description += f", or {UNLIMITED_WORDS[0]} ({self.unlimited})"
+        return description
 
     @property
     def _allowed_with_example(self) -> str:
         """The allowed values, followed by an example with units."""
         if self.unit not in _EXAMPLE_BY_UNIT:
             return self.allowed_values
-        usual = self.default if self.default > 0 else _EXAMPLE_BY_UNIT[self.unit]
-        return f"{self.allowed_values}; for example {format_quantity(usual, self.unit)}"
+        example_value = self.default if self.default > 0 else _EXAMPLE_BY_UNIT[self.unit]
+        return f"{self.allowed_values}; for example {format_quantity(example_value, self.unit)}"
 
     def parse(self, text: str) -> int:
         if self.unlimited is not None and text.lower() in UNLIMITED_WORDS:
@@ -276,33 +284,35 @@ class PathSetting(Setting[str]):
         return value
 
 
-def unknown_key_error(key: str, known: Iterable[str], of_what: str) -> StreamlogError:
+def unknown_key_error(
+    key: str, known_keys: Iterable[str], owner_description: str
+) -> StreamlogError:
     """Return the error for an unknown key. It suggests similar keys."""
-    keys = sorted(known)
-    near = get_close_matches(key, keys, n=3, cutoff=0.5)
-    if near:
-        hint = "did you mean " + " or ".join(near) + "?"
+    keys = sorted(known_keys)
+    similar_keys = get_close_matches(key, keys, n=3, cutoff=0.5)
+    if similar_keys:
+        hint = "did you mean " + " or ".join(similar_keys) + "?"
     else:
         hint = "known settings: " + ", ".join(keys)
-    shown = key if len(key) <= TEXT_CHARACTERS_MAX else key[:TEXT_CHARACTERS_MAX] + "…"
+    truncated_key = key if len(key) <= TEXT_CHARACTERS_MAX else key[:TEXT_CHARACTERS_MAX] + "…"
     return StreamlogError(
         Reason.INVALID_CONFIG,
-        f"{shown!r} is not a setting of {of_what}; {hint}",
-        {"key": shown, "near": ",".join(near)},
+        f"{truncated_key!r} is not a setting of {owner_description}; {hint}",
+        {"key": truncated_key, "near": ",".join(similar_keys)},
     )
 
 
 def parse_settings(
-    values: Mapping[str, str], settings: Mapping[str, Setting[Any]], of_what: str
+    values: Mapping[str, str], settings: Mapping[str, Setting[Any]], owner_description: str
 ) -> dict[str, object]:
     """Parse text values by key. Raises StreamlogError(INVALID_CONFIG) for the first invalid one."""
-    parsed: dict[str, object] = {}
+    values_by_key: dict[str, object] = {}
     for key in sorted(values):
         setting = settings.get(resolve_renamed_key(key))
         if setting is None:
-            raise unknown_key_error(key, settings, of_what)
-        parsed[setting.key] = setting.parse(values[key])
-    return parsed
+            raise unknown_key_error(key, settings, owner_description)
+        values_by_key[setting.key] = setting.parse(values[key])
+    return values_by_key
 
 
 def format_for_display(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
@@ -324,7 +334,9 @@ def format_for_display(settings: Mapping[str, Setting[Any]], key: str, text: str
 
 def resolve_renamed_key(key: str) -> str:
     """Translate a setting's former key to its present one. Any other key is returned unchanged."""
-    return next((now for now, before in FORMER_KEYS.items() if key == before), key)
+    return next(
+        (current_key for current_key, former_key in FORMER_KEYS.items() if key == former_key), key
+    )
 
 
 def field_name_of(key: str) -> str:

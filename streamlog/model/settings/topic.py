@@ -212,11 +212,13 @@ class TopicConfig:
 
     def __post_init__(self) -> None:
         """Raise StreamlogError(INVALID_CONFIG) if a value is out of range."""
-        for key, each in TOPIC_SETTINGS.items():
-            each.check(getattr(self, field_name_of(key)))
+        for key, topic_setting in TOPIC_SETTINGS.items():
+            topic_setting.check(getattr(self, field_name_of(key)))
         if UNLIMITED != self.max_compaction_lag_ms < self.min_compaction_lag_ms:
-            allowed = f"at least {MIN_COMPACTION_LAG}, which is {self.min_compaction_lag_ms}, or unlimited"
-            raise invalid_value_error(MAX_COMPACTION_LAG, self.max_compaction_lag_ms, allowed)
+            allowed_description = f"at least {MIN_COMPACTION_LAG}, which is {self.min_compaction_lag_ms}, or unlimited"
+            raise invalid_value_error(
+                MAX_COMPACTION_LAG, self.max_compaction_lag_ms, allowed_description
+            )
 
     @property
     def is_compacted(self) -> bool:
@@ -249,8 +251,8 @@ class TopicConfig:
 
         Raises StreamlogError(INVALID_CONFIG).
         """
-        parsed = parse_settings(overrides, TOPIC_SETTINGS, "a topic")
-        fields: dict[str, Any] = {field_name_of(key): value for key, value in parsed.items()}
+        values_by_key = parse_settings(overrides, TOPIC_SETTINGS, "a topic")
+        fields: dict[str, Any] = {field_name_of(key): value for key, value in values_by_key.items()}
         return cls(**fields)
 
     @classmethod
@@ -259,28 +261,28 @@ class TopicConfig:
 
         Keys and values that this release does not accept are ignored.
         """
-        taken: dict[str, str] = {}
+        accepted_overrides: dict[str, str] = {}
         for key, text in overrides.items():
-            known = TOPIC_SETTINGS.get(key)
-            if known is None:
+            topic_setting = TOPIC_SETTINGS.get(key)
+            if topic_setting is None:
                 continue
             try:
-                known.parse(text)
+                topic_setting.parse(text)
             except StreamlogError:
                 continue
-            taken[key] = text
+            accepted_overrides[key] = text
         try:
-            return cls.from_overrides(taken)
+            return cls.from_overrides(accepted_overrides)
         except StreamlogError:  # The two lags contradict each other. The minimum is a promise.
-            del taken[MAX_COMPACTION_LAG]
-            return cls.from_overrides(taken)
+            del accepted_overrides[MAX_COMPACTION_LAG]
+            return cls.from_overrides(accepted_overrides)
 
     def overrides(self) -> dict[str, str]:
         """Return the text of every setting that differs from its default, by key."""
         return {
-            key: each.format(value)
-            for key, each in TOPIC_SETTINGS.items()
-            if (value := getattr(self, field_name_of(key))) != each.default
+            key: topic_setting.format(value)
+            for key, topic_setting in TOPIC_SETTINGS.items()
+            if (value := getattr(self, field_name_of(key))) != topic_setting.default
         }
 
     def increasing_overrides(self, overrides: Mapping[str, str]) -> dict[str, str]:
@@ -288,14 +290,16 @@ class TopicConfig:
 
         Raises StreamlogError if an override is invalid or is not a whole number.
         """
-        raised: dict[str, str] = {}
-        for key, wanted in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
-            if not isinstance(kind := TOPIC_SETTINGS[key], IntegerSetting):
+        increases: dict[str, str] = {}
+        for key, new_value in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
+            if not isinstance(topic_setting := TOPIC_SETTINGS[key], IntegerSetting):
                 raise invalid_value_error(key, overrides[key], "only whole numbers can be raised")
-            present = getattr(self, field_name_of(key))
-            if present != kind.unlimited and (wanted == kind.unlimited or wanted > present):
-                raised[key] = overrides[key]
-        return raised
+            current_value = getattr(self, field_name_of(key))
+            if current_value != topic_setting.unlimited and (
+                new_value == topic_setting.unlimited or new_value > current_value
+            ):
+                increases[key] = overrides[key]
+        return increases
 
     def value_text(self, key: str) -> str:
         """Return the effective value of a known key as text."""

@@ -42,10 +42,10 @@ class SampleCollector(Collector):
             yield _metric_family(metric, self._samples.values.get(name, {}))
 
 
-def render_scrape(samples: MetricSamples, others: Sequence[Collector] = ()) -> bytes:
-    """Format the samples, and the metrics of the `others`, as the body of a /metrics response."""
+def render_scrape(samples: MetricSamples, other_collectors: Sequence[Collector] = ()) -> bytes:
+    """Format the samples, and the metrics of the `other_collectors`, as the body of a /metrics response."""
     registry = CollectorRegistry(auto_describe=False)
-    for collector in (SampleCollector(samples), *others):
+    for collector in (SampleCollector(samples), *other_collectors):
         registry.register(collector)
     return generate_latest(registry)
 

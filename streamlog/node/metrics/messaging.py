@@ -23,22 +23,25 @@ All are reported from the start, because Prometheus sees no increase in a series
 """
 
 
-def sample_messaging(samples: MetricSamples, messaging: MessagingRuntime) -> None:
+def sample_messaging(samples: MetricSamples, messaging_runtime: MessagingRuntime) -> None:
     """Sample the messaging metrics. The number of series does not grow with connections or queues."""
-    core = messaging.core
-    sessions = messaging.sessions.values()
+    core = messaging_runtime.core
+    sessions = messaging_runtime.sessions.values()
     hosts = core.hosts
-    stuck = [
+    stuck_queues = [
         name
-        for name, each in hosts.running.items()
-        if each.backlog and each.backlog.forwarding_problem
+        for name, host in hosts.running.items()
+        if host.backlog and host.backlog.forwarding_problem
     ]
     # A host also ends when its queue moves to another node, which is no problem.
-    failed = filter(core.storage.is_coordinator_of, hosts.failures)
+    failed_queues = filter(core.storage.is_coordinator_of, hosts.failures)
     for name, value in (
         ("streamlog_messaging_connections", len(sessions)),
-        ("streamlog_messaging_blocked_connections", sum(not s.flow.may_publish for s in sessions)),
-        ("streamlog_messaging_channels", sum(len(each.channels) for each in sessions)),
+        (
+            "streamlog_messaging_blocked_connections",
+            sum(not session.flow.may_publish for session in sessions),
+        ),
+        ("streamlog_messaging_channels", sum(len(session.channels) for session in sessions)),
         (
             "streamlog_messaging_consumers",
             core.consumer_limit.used + core.relay.routes.subscription_limit.used,
@@ -47,40 +50,47 @@ def sample_messaging(samples: MetricSamples, messaging: MessagingRuntime) -> Non
         ("streamlog_messaging_transient_bytes", hosts.memory.used),
         ("streamlog_messaging_transient_limit_bytes", hosts.memory.limit),
         ("streamlog_messaging_catalog_entries", len(core.mirror.topology.entries)),
-        ("streamlog_messaging_queues_with_problems", len({*stuck, *failed})),
+        ("streamlog_messaging_queues_with_problems", len({*stuck_queues, *failed_queues})),
     ):
         samples.add_counter_or_gauge(name, value)
-    for each in MESSAGE_OUTCOMES:
+    for outcome in MESSAGE_OUTCOMES:
         samples.add_counter_or_gauge(
-            "streamlog_messaging_messages_total", core.destinations.counters[each], each
+            "streamlog_messaging_messages_total", core.destinations.counters[outcome], outcome
         )
     if core.catalog_replicas.topic.known_topic is not None:
         samples.add_counter_or_gauge("streamlog_messaging_catalog_current", core.mirror.is_current)
-    protocols = Counter(each.details.get("protocol", "") for each in sessions)
-    for protocol, count in protocols.items():
+    counts_by_protocol = Counter(session.details.get("protocol", "") for session in sessions)
+    for protocol, count in counts_by_protocol.items():
         samples.add_counter_or_gauge("streamlog_messaging_protocol_connections", count, protocol)
     if core.hub_runner.hubs:
         _sample_mqtt_hubs(samples, list(core.hub_runner.hubs.values()), core.clock.monotonic_ms())
 
 
 def _sample_mqtt_hubs(samples: MetricSamples, hubs: list[Hub], now_ms: float) -> None:
-    found = merge_hub_descriptions([describe_hub(each, now_ms) for each in hubs])
-    samples.add_counter_or_gauge("streamlog_mqtt_sessions", found.sessions)
-    mailboxes = [each.state.mailboxes for each in hubs]
-    full = sum(sum(map(each.is_nearly_full, each.non_empty)) for each in mailboxes)
-    samples.add_counter_or_gauge("streamlog_mqtt_full_sessions", full)
-    samples.add_counter_or_gauge("streamlog_mqtt_retained_messages", found.retained)
-    samples.add_counter_or_gauge("streamlog_mqtt_stuck_destinations", len(found.problems))
-    for name, limit in sorted(found.limits.items()):
-        samples.add_counter_or_gauge("streamlog_mqtt_used_ratio", found.used[name] / limit, name)
+    hub_summary = merge_hub_descriptions([describe_hub(hub, now_ms) for hub in hubs])
+    samples.add_counter_or_gauge("streamlog_mqtt_sessions", hub_summary.sessions)
+    mailboxes = [hub.state.mailboxes for hub in hubs]
+    full_session_count = sum(
+        sum(map(hub_mailboxes.is_nearly_full, hub_mailboxes.non_empty))
+        for hub_mailboxes in mailboxes
+    )
+    samples.add_counter_or_gauge("streamlog_mqtt_full_sessions", full_session_count)
+    samples.add_counter_or_gauge("streamlog_mqtt_retained_messages", hub_summary.retained)
+    samples.add_counter_or_gauge("streamlog_mqtt_stuck_destinations", len(hub_summary.problems))
+    for name, limit in sorted(hub_summary.limits.items()):
+        samples.add_counter_or_gauge(
+            "streamlog_mqtt_used_ratio", hub_summary.used[name] / limit, name
+        )
 
 
-def sample_if_delay_queue(samples: MetricSamples, messaging: MessagingRuntime, name: str) -> None:
+def sample_if_delay_queue(
+    samples: MetricSamples, messaging_runtime: MessagingRuntime, name: str
+) -> None:
     """Set the metric `streamlog_messaging_queue_delays` if the queue is used only to delay messages.
 
     Such a queue has a message TTL and a dead-letter exchange, but no consumers.
     """
-    host = messaging.core.hosts.running.get(name)
+    host = messaging_runtime.core.hosts.running.get(name)
     if host is not None and not host.consumers.all:
         options = queue_options(host.queue.arguments)
         if options.message_ttl_ms is not None and options.dead_letter_exchange is not None:

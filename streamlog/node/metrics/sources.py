@@ -73,14 +73,23 @@ def sample_certificates(samples: MetricSamples, security: NodeSecurity) -> None:
 
 
 def _sample_calls(samples: MetricSamples, calls: CallCounters) -> None:
-    for method, counted in sorted(calls.unary.items()):
-        samples.add_counter_or_gauge("streamlog_node_calls_total", counted.begun_calls, method)
-        samples.add_summary(
-            "streamlog_node_call_seconds", counted.ended_calls, counted.total_duration_ms, method
+    for method, method_counters in sorted(calls.unary.items()):
+        samples.add_counter_or_gauge(
+            "streamlog_node_calls_total", method_counters.begun_calls, method
         )
-    for method, counted in sorted(calls.streams.items()):
-        samples.add_counter_or_gauge("streamlog_node_calls_total", counted.begun_calls, method)
-        samples.add_counter_or_gauge("streamlog_node_streams_open", counted.open_calls, method)
+        samples.add_summary(
+            "streamlog_node_call_seconds",
+            method_counters.ended_calls,
+            method_counters.total_duration_ms,
+            method,
+        )
+    for method, method_counters in sorted(calls.streams.items()):
+        samples.add_counter_or_gauge(
+            "streamlog_node_calls_total", method_counters.begun_calls, method
+        )
+        samples.add_counter_or_gauge(
+            "streamlog_node_streams_open", method_counters.open_calls, method
+        )
 
 
 def sample_node_parts(
@@ -135,44 +144,50 @@ def sample_node_parts(
 
 def _sample_topics(samples: MetricSamples, counters: TrafficCounters, view: ClusterView) -> None:
     counters.prune(lambda topic_id: view.topic_by_id(topic_id) is not None)
-    for topic_id, counted in counters.topics():
+    for topic_id, topic_counters in counters.topics():
         topic = view.topic_by_id(topic_id)
         assert topic is not None
         if view.purpose_of(topic) == QUEUE_PURPOSE:
             continue  # A sum would drop when a queue is deleted, which a counter must not.
         for name, value in (
-            ("streamlog_produce_batches_total", counted.produced_batches),
-            ("streamlog_produce_records_total", counted.produced_records),
-            ("streamlog_produce_bytes_total", counted.produced_bytes),
-            ("streamlog_produce_duplicates_total", counted.duplicate_batches),
-            ("streamlog_fetch_responses_total", counted.fetch_responses),
-            ("streamlog_fetch_records_total", counted.fetched_records),
-            ("streamlog_fetch_bytes_total", counted.fetched_bytes),
-            ("streamlog_fetch_follower_bytes_total", counted.follower_fetched_bytes),
+            ("streamlog_produce_batches_total", topic_counters.produced_batches),
+            ("streamlog_produce_records_total", topic_counters.produced_records),
+            ("streamlog_produce_bytes_total", topic_counters.produced_bytes),
+            ("streamlog_produce_duplicates_total", topic_counters.duplicate_batches),
+            ("streamlog_fetch_responses_total", topic_counters.fetch_responses),
+            ("streamlog_fetch_records_total", topic_counters.fetched_records),
+            ("streamlog_fetch_bytes_total", topic_counters.fetched_bytes),
+            ("streamlog_fetch_follower_bytes_total", topic_counters.follower_fetched_bytes),
         ):
             samples.add_counter_or_gauge(name, value, topic.name)
 
 
 def _sample_memory_budgets(samples: MetricSamples, parts: NodeParts) -> None:
-    data = parts.data
-    replication = parts.raft.budget
-    subscribe = parts.native.records.large_message_budget
-    for name, used, limit in (
-        ("produce", data.produce_budget.used, data.produce_budget.limit),
-        ("fetch", data.fetch_budget.used, data.fetch_budget.limit),
-        ("subscribe", subscribe.used, subscribe.limit),
-        ("uncommitted", replication.uncommitted_bytes, replication.uncommitted_bytes_max),
-        ("received", replication.unsynced_bytes, replication.unsynced_bytes_max),
+    data_plane = parts.data
+    replication_budget = parts.raft.budget
+    subscribe_budget = parts.native.records.large_message_budget
+    for name, used_bytes, limit_bytes in (
+        ("produce", data_plane.produce_budget.used, data_plane.produce_budget.limit),
+        ("fetch", data_plane.fetch_budget.used, data_plane.fetch_budget.limit),
+        ("subscribe", subscribe_budget.used, subscribe_budget.limit),
+        (
+            "uncommitted",
+            replication_budget.uncommitted_bytes,
+            replication_budget.uncommitted_bytes_max,
+        ),
+        ("received", replication_budget.unsynced_bytes, replication_budget.unsynced_bytes_max),
     ):
-        samples.add_counter_or_gauge("streamlog_budget_used_bytes", used, name)
-        samples.add_counter_or_gauge("streamlog_budget_limit_bytes", limit, name)
+        samples.add_counter_or_gauge("streamlog_budget_used_bytes", used_bytes, name)
+        samples.add_counter_or_gauge("streamlog_budget_limit_bytes", limit_bytes, name)
     samples.add_counter_or_gauge(
-        "streamlog_budget_waits_total", data.produce_budget.wait_count, "produce"
+        "streamlog_budget_waits_total", data_plane.produce_budget.wait_count, "produce"
     )
     samples.add_counter_or_gauge(
-        "streamlog_budget_waits_total", data.fetch_budget.wait_count, "fetch"
+        "streamlog_budget_waits_total", data_plane.fetch_budget.wait_count, "fetch"
     )
-    samples.add_counter_or_gauge("streamlog_budget_waits_total", subscribe.wait_count, "subscribe")
+    samples.add_counter_or_gauge(
+        "streamlog_budget_waits_total", subscribe_budget.wait_count, "subscribe"
+    )
 
 
 def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig) -> None:
@@ -202,12 +217,14 @@ def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig
         ("streamlog_segment_files_limit", files.limit),
     ):
         samples.add_counter_or_gauge(name, value)
-    for file, written in (
+    for file_kind, written_bytes in (
         ("journal", counters.journal_bytes),
         ("segment", counters.segment_bytes),
         ("checkpoint", counters.checkpoint_bytes),
     ):
-        samples.add_counter_or_gauge("streamlog_storage_written_bytes_total", written, file)
+        samples.add_counter_or_gauge(
+            "streamlog_storage_written_bytes_total", written_bytes, file_kind
+        )
 
 
 def _sample_storage_damage(samples: MetricSamples, parts: NodeParts) -> None:
@@ -228,25 +245,27 @@ def _sample_storage_damage(samples: MetricSamples, parts: NodeParts) -> None:
 
 
 def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: ReplicaSurvey) -> None:
-    uses: dict[str, list[DiskUsage]] = {METADATA_TOPIC_LABEL: [survey.metadata_use]}
-    for topic_id, use in survey.use_by_topic.items():
+    usages_by_label: dict[str, list[DiskUsage]] = {METADATA_TOPIC_LABEL: [survey.metadata_use]}
+    for topic_id, usage in survey.use_by_topic.items():
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
             is_of_queue = view.purpose_of(topic) == QUEUE_PURPOSE
-            uses.setdefault(STORED_QUEUES_LABEL if is_of_queue else topic.name, []).append(use)
-            if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
+            usages_by_label.setdefault(
+                STORED_QUEUES_LABEL if is_of_queue else topic.name, []
+            ).append(usage)
+            if (retention_ms := topic.config.effective_retention_ms) != UNLIMITED:
                 samples.add_counter_or_gauge(
-                    "streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name
+                    "streamlog_topic_retention_seconds", retention_ms / 1_000, topic.name
                 )
-    for name, some in uses.items():
+    for name, usages in usages_by_label.items():
         samples.add_counter_or_gauge(
-            "streamlog_topic_disk_bytes", sum(use.size_bytes for use in some), name
+            "streamlog_topic_disk_bytes", sum(usage.size_bytes for usage in usages), name
         )
         samples.add_counter_or_gauge(
-            "streamlog_topic_segments", sum(use.segments for use in some), name
+            "streamlog_topic_segments", sum(usage.segments for usage in usages), name
         )
         samples.add_counter_or_gauge(
-            "streamlog_topic_replicas", sum(use.replicas for use in some), name
+            "streamlog_topic_replicas", sum(usage.replicas for usage in usages), name
         )
 
 
@@ -258,14 +277,26 @@ def _sample_log_cleaner(samples: MetricSamples, parts: NodeParts, survey: Replic
     for topic_id, replicas in survey.cleaning_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
-        due_ms = [r.due_ms for r in replicas if not r.waits_for_transaction]
+        due_ms = [replica.due_ms for replica in replicas if not replica.waits_for_transaction]
         for name, value in (
-            ("streamlog_cleaner_cleaned_bytes", sum(r.cleaned_bytes for r in replicas)),
-            ("streamlog_cleaner_uncleaned_bytes", sum(r.uncleaned_bytes for r in replicas)),
+            ("streamlog_cleaner_cleaned_bytes", sum(replica.cleaned_bytes for replica in replicas)),
+            (
+                "streamlog_cleaner_uncleaned_bytes",
+                sum(replica.uncleaned_bytes for replica in replicas),
+            ),
             ("streamlog_cleaner_due_seconds", max(due_ms, default=0) / 1_000),
-            ("streamlog_cleaner_failing_replicas", sum(bool(r.failure) for r in replicas)),
-            ("streamlog_cleaner_unreadable_replicas", sum(r.refuses_readers for r in replicas)),
-            ("streamlog_cleaner_postponed_seconds", max(r.postponed_ms for r in replicas) / 1_000),
+            (
+                "streamlog_cleaner_failing_replicas",
+                sum(bool(replica.failure) for replica in replicas),
+            ),
+            (
+                "streamlog_cleaner_unreadable_replicas",
+                sum(replica.refuses_readers for replica in replicas),
+            ),
+            (
+                "streamlog_cleaner_postponed_seconds",
+                max(replica.postponed_ms for replica in replicas) / 1_000,
+            ),
         ):
             samples.add_counter_or_gauge(name, value, topic.name)
 
@@ -279,12 +310,18 @@ def _sample_tiered_storage(samples: MetricSamples, parts: NodeParts, survey: Rep
     for topic_id, replicas in survey.tiers_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
-        led = [each.status for each in replicas if each.is_leader]
+        leader_statuses = [replica.status for replica in replicas if replica.is_leader]
         for name, value in (
-            ("streamlog_tier_remote_bytes", sum(each.remote_bytes for each in led)),
-            ("streamlog_tier_due_bytes", sum(each.due_bytes for each in led)),
-            ("streamlog_tier_due_seconds", max((each.due_ms for each in led), default=0) / 1_000),
-            ("streamlog_tier_failing_replicas", sum(bool(r.status.failure) for r in replicas)),
+            ("streamlog_tier_remote_bytes", sum(status.remote_bytes for status in leader_statuses)),
+            ("streamlog_tier_due_bytes", sum(status.due_bytes for status in leader_statuses)),
+            (
+                "streamlog_tier_due_seconds",
+                max((status.due_ms for status in leader_statuses), default=0) / 1_000,
+            ),
+            (
+                "streamlog_tier_failing_replicas",
+                sum(bool(replica.status.failure) for replica in replicas),
+            ),
         ):
             samples.add_counter_or_gauge(name, value, topic.name)
 
@@ -322,9 +359,9 @@ def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: Replica
 
 def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
     groups = parts.raft
-    for node_id, (connected, queued_bytes) in sorted(groups.peer_queues().items()):
+    for node_id, (is_connected, queued_bytes) in sorted(groups.peer_queues().items()):
         samples.add_counter_or_gauge(
-            "streamlog_replication_peer_connected", connected, str(node_id)
+            "streamlog_replication_peer_connected", is_connected, str(node_id)
         )
         samples.add_counter_or_gauge(
             "streamlog_replication_queue_bytes", queued_bytes, str(node_id)
@@ -373,20 +410,24 @@ def _sample_consumer_groups(
         samples.add_counter_or_gauge(
             "streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group
         )
-    for each in report.partitions:
-        topic = parts.cluster.view.topic_by_id(each.partition.topic_id)
+    for partition_lag in report.partitions:
+        topic = parts.cluster.view.topic_by_id(partition_lag.partition.topic_id)
         if topic is not None:
-            labels = (each.group, topic.name, str(each.partition.partition))
-            samples.add_counter_or_gauge("streamlog_group_lag_records", each.records, *labels)
+            labels = (partition_lag.group, topic.name, str(partition_lag.partition.partition))
             samples.add_counter_or_gauge(
-                "streamlog_group_lag_seconds", each.lag_ms / 1_000, *labels
+                "streamlog_group_lag_records", partition_lag.records, *labels
+            )
+            samples.add_counter_or_gauge(
+                "streamlog_group_lag_seconds", partition_lag.lag_ms / 1_000, *labels
             )
 
 
 def _sample_queues(samples: MetricSamples, parts: NodeParts) -> None:
     queues = parts.queues.coordinators.running_queues()
     samples.add_counter_or_gauge("streamlog_queues", len(queues))
-    for queue in heapq.nlargest(QUEUES_SHOWN_MAX, queues, key=lambda each: each.open_count):
+    for queue in heapq.nlargest(
+        QUEUES_SHOWN_MAX, queues, key=lambda running_queue: running_queue.open_count
+    ):
         status = queue.description().status
         sample_if_delay_queue(samples, parts.messaging, queue.name)
         for state in ("ready", "leased", "delayed", "dead"):
@@ -416,26 +457,35 @@ def _sample_queues(samples: MetricSamples, parts: NodeParts) -> None:
 
 def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: ReplicaSurvey) -> None:
     counters = parts.transactions.counters
-    leading = [each for each in parts.transactions.coordinators() if each.is_leading]
-    ids = [sum(each.state.ids_per_user.values()) for each in leading]
+    leading_coordinators = [
+        coordinator for coordinator in parts.transactions.coordinators() if coordinator.is_leading
+    ]
+    id_counts = [
+        sum(coordinator.state.ids_per_user.values()) for coordinator in leading_coordinators
+    ]
     for name, value in (
         ("streamlog_transactions_committed_total", counters.committed),
         ("streamlog_transactions_aborted_total", counters.aborted),
         ("streamlog_transactions_timed_out_total", counters.timed_out),
-        ("streamlog_transactions_active", sum(len(each.active_transactions()) for each in leading)),
-        ("streamlog_transactional_ids", sum(ids)),
-        ("streamlog_transactional_ids_used_ratio", max(ids, default=0) / machine.IDS_MAX),
+        (
+            "streamlog_transactions_active",
+            sum(len(coordinator.active_transactions()) for coordinator in leading_coordinators),
+        ),
+        ("streamlog_transactional_ids", sum(id_counts)),
+        ("streamlog_transactional_ids_used_ratio", max(id_counts, default=0) / machine.IDS_MAX),
     ):
         samples.add_counter_or_gauge(name, value)
-    for topic_id, led in survey.transactions_by_topic.items():
+    for topic_id, leader_statuses in survey.transactions_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None:
-            open_s = max(each.oldest_open_ms for each in led) / 1_000
-            used = max(each.aborted_count / each.aborted_limit for each in led)
-            samples.add_counter_or_gauge(
-                "streamlog_transaction_oldest_open_seconds", open_s, topic.name
+            oldest_open_s = max(status.oldest_open_ms for status in leader_statuses) / 1_000
+            used_ratio = max(
+                status.aborted_count / status.aborted_limit for status in leader_statuses
             )
             samples.add_counter_or_gauge(
-                "streamlog_transactions_aborted_used_ratio", used, topic.name
+                "streamlog_transaction_oldest_open_seconds", oldest_open_s, topic.name
+            )
+            samples.add_counter_or_gauge(
+                "streamlog_transactions_aborted_used_ratio", used_ratio, topic.name
             )
 
 
@@ -453,16 +503,16 @@ def _sample_registry(samples: MetricSamples, parts: NodeParts) -> None:
 def _sample_cluster(samples: MetricSamples, parts: NodeParts, node_id: NodeId) -> None:
     view = parts.cluster.view
     metadata = parts.raft.groups.get(METADATA_GROUP)
-    live = parts.raft.live_nodes()
+    live_node_ids = parts.raft.live_nodes()
     samples.add_counter_or_gauge("streamlog_metadata_applied_offset", view.metadata_offset)
     if metadata is not None:
         samples.add_counter_or_gauge("streamlog_metadata_commit_offset", metadata.commit_end)
         samples.add_counter_or_gauge("streamlog_metadata_term", metadata.term)
         samples.add_counter_or_gauge("streamlog_metadata_leader", metadata.role is Role.LEADER)
     samples.add_counter_or_gauge("streamlog_cluster_nodes", len(view.nodes()))
-    known = {node_id: None, **dict.fromkeys(view.other_nodes())}
+    known_node_ids = {node_id: None, **dict.fromkeys(view.other_nodes())}
     samples.add_counter_or_gauge(
-        "streamlog_cluster_live_nodes", sum(node in live for node in known)
+        "streamlog_cluster_live_nodes", sum(node in live_node_ids for node in known_node_ids)
     )
     conditions = [node.condition for node in view.nodes()]
     for condition in NodeCondition:

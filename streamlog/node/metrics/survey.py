@@ -114,30 +114,30 @@ async def survey_replicas(
 ) -> ReplicaSurvey:
     """Collect the state, lag and disk usage of every replica on this node."""
     survey = ReplicaSurvey()
-    lost = {partition.group_id: None for partition in cluster.lost_replicas}
-    live = groups.live_nodes()
+    lost_group_ids = {partition.group_id: None for partition in cluster.lost_replicas}
+    live_node_ids = groups.live_nodes()
     for count, (group_id, group) in enumerate(list(groups.groups.items()), start=1):
         if count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
-            live = groups.live_nodes()
+            live_node_ids = groups.live_nodes()
         if group_id == METADATA_GROUP:
             _add_disk_usage(group, survey.metadata_use)
             continue
         _add_disk_usage(group, survey.use_by_topic.setdefault(group.creation.topic_id, DiskUsage()))
-        if (cleaning := cleaning_of(group)) is not None:
-            survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
+        if (cleaning_status := cleaning_of(group)) is not None:
+            survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning_status)
         if (tier := tier_of(group)) is not None:
             tiers = survey.tiers_by_topic.setdefault(group.creation.topic_id, [])
             tiers.append(ReplicaTierStatus(tier, is_leader=group.role is Role.LEADER))
         if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
             survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
-        if group_id not in lost:
-            _count_replica_state(group, live, survey)
+        if group_id not in lost_group_ids:
+            _count_replica_state(group, live_node_ids, survey)
     for count, topic in enumerate(cluster.view.topics(), start=1):
         if count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
         for partition in topic.partitions:
-            if partition.group_id in groups.groups or partition.group_id in lost:
+            if partition.group_id in groups.groups or partition.group_id in lost_group_ids:
                 continue
             if partition.replica_on(node_id) is not None:
                 survey.missing += 1
@@ -147,18 +147,22 @@ async def survey_replicas(
 def most_lagging_partitions(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
     """Return the LAGGING_PARTITIONS_SHOWN_MAX partitions with the largest lag, largest first."""
     return heapq.nlargest(
-        LAGGING_PARTITIONS_SHOWN_MAX, lags.items(), key=lambda item: (item[1], item[0])
+        LAGGING_PARTITIONS_SHOWN_MAX,
+        lags.items(),
+        key=lambda partition_and_lag: (partition_and_lag[1], partition_and_lag[0]),
     )
 
 
-def _count_replica_state(group: RaftGroup, live: frozenset[NodeId], survey: ReplicaSurvey) -> None:
+def _count_replica_state(
+    group: RaftGroup, live_node_ids: frozenset[NodeId], survey: ReplicaSurvey
+) -> None:
     key = (group.creation.topic_id, group.creation.partition)
     if group.failed is not None:
         survey.failed += 1
     elif group.role is Role.LEADER and group.is_established_leader:
         survey.led += 1
-        _measure_follower_lag(group, key, live, survey)
-    elif group.role is Role.LEADER or group.leader is None or group.leader not in live:
+        _measure_follower_lag(group, key, live_node_ids, survey)
+    elif group.role is Role.LEADER or group.leader is None or group.leader not in live_node_ids:
         survey.without_leader += 1
     else:
         survey.followed += 1
@@ -188,26 +192,29 @@ def follower_lag(group: RaftGroup) -> int | None:
 
 
 def _measure_follower_lag(
-    group: RaftGroup, key: PartitionKey, live: frozenset[NodeId], survey: ReplicaSurvey
+    group: RaftGroup, key: PartitionKey, live_node_ids: frozenset[NodeId], survey: ReplicaSurvey
 ) -> None:
     progress = group.replica_progress()
     commit_end = group.commit_end
-    most = 0
-    short = False
+    max_lag = 0
+    is_under_replicated = False
     for replica in group.membership.replicas():
         if replica.replica_id == group.replica_id:
             continue
-        match = progress.get(replica.replica_id, Position(0))
-        lag = group.creation.offsets_between(match, commit_end)
-        short = (
-            short or replica.node_id not in live or lag > LAG_OFFSETS_MAX or match == 0 < commit_end
+        match_position = progress.get(replica.replica_id, Position(0))
+        lag = group.creation.offsets_between(match_position, commit_end)
+        is_under_replicated = (
+            is_under_replicated
+            or replica.node_id not in live_node_ids
+            or lag > LAG_OFFSETS_MAX
+            or match_position == 0 < commit_end
         )
         if lag:
-            most = max(most, lag)
+            max_lag = max(max_lag, lag)
             survey.lag_by_node[replica.node_id] = survey.lag_by_node.get(replica.node_id, 0) + lag
-    survey.under_replicated += short
-    if most:
-        survey.lag_of_led[key] = most
+    survey.under_replicated += is_under_replicated
+    if max_lag:
+        survey.lag_of_led[key] = max_lag
 
 
 def _add_disk_usage(group: RaftGroup, use: DiskUsage) -> None:

@@ -49,19 +49,21 @@ def plan_host_nodes(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
 
     Raises OSError, or StreamlogError if the settings are invalid or leave out a node that has data.
     """
-    stored = {
+    has_data_by_node_id = {
         int(number): _has_data(path)
         for path in sorted(data_directory.glob("node-*"))
         if (number := path.name.removeprefix("node-")).isdecimal()
     }
     if host.processes == AUTO and not host.process_node_ids:
-        ids = default_node_ids(host.node_id, PROCESSES_MAX)
-        if kept := [index for index, node_id in enumerate(ids) if node_id in stored]:
-            host = replace(host, processes=str(max(kept) + 1))
+        node_ids = default_node_ids(host.node_id, PROCESSES_MAX)
+        if stored_node_indexes := [
+            index for index, node_id in enumerate(node_ids) if node_id in has_data_by_node_id
+        ]:
+            host = replace(host, processes=str(max(stored_node_indexes) + 1))
     nodes = derive_node_configs(host)
-    ids = [node.node_id for node in nodes]
-    for node_id, has_data in stored.items():
-        if has_data and node_id not in ids:
+    node_ids = [node.node_id for node in nodes]
+    for node_id, has_data in has_data_by_node_id.items():
+        if has_data and node_id not in node_ids:
             key = "process.node.ids" if host.process_node_ids else "processes"
             raise invalid_value_error(
                 key,
@@ -71,7 +73,7 @@ def plan_host_nodes(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
                 f" {data_directory / f'node-{node_id}'}",
             )
     for node in nodes[1:]:
-        if node.is_controller and not stored.get(node.node_id):
+        if node.is_controller and not has_data_by_node_id.get(node.node_id):
             raise invalid_value_error(
                 "controllers",
                 NODE_SETTINGS["controllers"].format(host.controllers),
@@ -85,19 +87,22 @@ def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
 
     Raises StreamlogError(INVALID_CONFIG).
     """
-    ids = _node_ids(host)
-    if len(ids) == 1:
+    node_ids = _node_ids(host)
+    if len(node_ids) == 1:
         return [host]
-    _check_ports(host, len(ids))
+    _check_ports(host, len(node_ids))
     shares: dict[str, Any] = {
-        field_name_of(key): _per_node_share_of_setting(host, key, len(ids))
+        field_name_of(key): _per_node_share_of_setting(host, key, len(node_ids))
         for key in HOST_BUDGET_SETTINGS
     }
     name = host.host_name or f"host-{host.node_id}"
-    first = replace(host, host_name=name, processes="1", process_node_ids=(), **shares)
+    first_node_config = replace(host, host_name=name, processes="1", process_node_ids=(), **shares)
     return [
-        first,
-        *(_additional_node_config(first, index, ids[index]) for index in range(1, len(ids))),
+        first_node_config,
+        *(
+            _additional_node_config(first_node_config, index, node_ids[index])
+            for index in range(1, len(node_ids))
+        ),
     ]
 
 
@@ -117,97 +122,107 @@ def _has_data(directory: Path) -> bool:
     A node that the cluster has refused leaves only those two files.
     """
     return has_node_identity(directory) and any(
-        p.name not in (_IDENTITY_FILE, "lock") for p in directory.iterdir()
+        path.name not in (_IDENTITY_FILE, "lock") for path in directory.iterdir()
     )
 
 
 def usable_cores(root: Path = Path("/")) -> int:
     """Return the number of cores that this process's affinity and its cgroups (version 2) allow."""
-    cores = len(os.sched_getaffinity(0))
-    group = Path()
+    core_count = len(os.sched_getaffinity(0))
+    own_cgroup = Path()
     with suppress(OSError):
-        group = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
-    for each in (group, *group.parents):
+        own_cgroup = Path((root / "proc/self/cgroup").read_text().partition("0::/")[2].strip())
+    for cgroup_path in (own_cgroup, *own_cgroup.parents):
         with suppress(OSError, ValueError):  # An unlimited cgroup has no file, or the word "max".
-            quota, period = (root / "sys/fs/cgroup" / each / "cpu.max").read_text().split()
-            cores = min(cores, int(quota) // int(period))
-    return cores
+            quota, period = (root / "sys/fs/cgroup" / cgroup_path / "cpu.max").read_text().split()
+            core_count = min(core_count, int(quota) // int(period))
+    return core_count
 
 
 def _node_ids(host: NodeConfig) -> list[int]:
-    if listed := host.process_node_ids:
-        if host.node_id in listed or host.processes not in {AUTO, str(len(listed) + 1)}:
+    if additional_node_ids := host.process_node_ids:
+        if host.node_id in additional_node_ids or host.processes not in {
+            AUTO,
+            str(len(additional_node_ids) + 1),
+        }:
             raise invalid_value_error(
                 "process.node.ids",
-                ",".join(map(str, listed)),
+                ",".join(map(str, additional_node_ids)),
                 f"one id other than node.id for each process after the first (processes ="
                 f" {host.processes})",
             )
-        return [host.node_id, *listed]
+        return [host.node_id, *additional_node_ids]
     if host.processes == AUTO:
-        count = min(max(1, usable_cores() // CORES_PER_PROCESS), PROCESSES_MAX)
+        process_count = min(max(1, usable_cores() // CORES_PER_PROCESS), PROCESSES_MAX)
     else:
-        count = int(host.processes)
-    if count > 1 and host.node_id >= NODE_ID_STEP:
-        allowed = f"1 to {NODE_ID_STEP - 1} with several processes, unless process.node.ids is set"
-        raise invalid_value_error("node.id", host.node_id, allowed)
-    return default_node_ids(host.node_id, count)
+        process_count = int(host.processes)
+    if process_count > 1 and host.node_id >= NODE_ID_STEP:
+        allowed_description = (
+            f"1 to {NODE_ID_STEP - 1} with several processes, unless process.node.ids is set"
+        )
+        raise invalid_value_error("node.id", host.node_id, allowed_description)
+    return default_node_ids(host.node_id, process_count)
 
 
-def _per_node_share_of_setting(host: NodeConfig, key: str, count: int) -> int:
-    least = min(host[key], NODE_SETTINGS[key].default // SHARE_DIVISOR_MAX)
-    return int(max(host[key] // count, least))
+def _per_node_share_of_setting(host: NodeConfig, key: str, node_count: int) -> int:
+    minimum_share = min(host[key], NODE_SETTINGS[key].default // SHARE_DIVISOR_MAX)
+    return int(max(host[key] // node_count, minimum_share))
 
 
-def _check_ports(host: NodeConfig, count: int) -> None:
+def _check_ports(host: NodeConfig, process_count: int) -> None:
     """Refuse a `process.port.step` that gives two nodes the same port, or a port above the maximum."""
-    bound = [each.bind for each in host.client_listeners]
-    bound += [host.operations_bind or ":0", f":{host.peer_port}"]
+    bind_addresses = [listener.bind for listener in host.client_listeners]
+    bind_addresses += [host.operations_bind or ":0", f":{host.peer_port}"]
     step = host.process_port_step
-    for addresses in (bound, [each.advertised for each in host.client_listeners]):
-        taken: set[int] = set()
-        for first in sorted(set(map(port_of, addresses)) - {0}):
-            for port in range(first, first + count * step, step):
-                if port in taken or port > PORT_MAX:
-                    why = "twice" if port in taken else f"although ports end at {PORT_MAX}"
+    for addresses in (bind_addresses, [listener.advertised for listener in host.client_listeners]):
+        taken_ports: set[int] = set()
+        for first_port in sorted(set(map(port_of, addresses)) - {0}):
+            for port in range(first_port, first_port + process_count * step, step):
+                if port in taken_ports or port > PORT_MAX:
+                    problem = (
+                        "twice" if port in taken_ports else f"although ports end at {PORT_MAX}"
+                    )
                     raise invalid_value_error(
                         "process.port.step",
                         step,
-                        f"{count} processes would use port {port} {why}. Choose another step or"
+                        f"{process_count} processes would use port {port} {problem}. Choose another step or"
                         " other ports",
                     )
-                taken.add(port)
+                taken_ports.add(port)
 
 
-def _additional_node_config(first: NodeConfig, index: int, node_id: int) -> NodeConfig:
+def _additional_node_config(first_node_config: NodeConfig, index: int, node_id: int) -> NodeConfig:
     """Copy the first node's settings for another node on the host, with its own id, ports and files."""
-    shift = index * first.process_port_step
+    port_shift = index * first_node_config.process_port_step
 
     def shifted(address: str) -> str:
         if not address or not port_of(address):
             return address
-        return f"{address.rpartition(':')[0]}:{port_of(address) + shift}"
+        return f"{address.rpartition(':')[0]}:{port_of(address) + port_shift}"
 
     def peer_file(text: str) -> str:
         folder = Path(text).parent
-        if folder.name == f"node-{first.node_id}":  # This is the layout of `certs init`.
+        if (
+            folder.name == f"node-{first_node_config.node_id}"
+        ):  # This is the layout of `certs init`.
             folder = folder.parent
         return text and str(folder / f"node-{node_id}" / Path(text).name)
 
-    audit = Path(first.audit_file)
+    audit_path = Path(first_node_config.audit_file)
     return replace(
-        first,
+        first_node_config,
         node_id=node_id,
         bootstrap=False,
-        bind=shifted(first.bind),
-        advertised=shifted(first.advertised),
-        operations_bind=shifted(first.operations_bind),
-        peer_port=first.peer_port and first.peer_port + shift,
+        bind=shifted(first_node_config.bind),
+        advertised=shifted(first_node_config.advertised),
+        operations_bind=shifted(first_node_config.operations_bind),
+        peer_port=first_node_config.peer_port and first_node_config.peer_port + port_shift,
         listeners=tuple(
-            replace(each, bind=shifted(each.bind), advertised=shifted(each.advertised))
-            for each in first.listeners
+            replace(listener, bind=shifted(listener.bind), advertised=shifted(listener.advertised))
+            for listener in first_node_config.listeners
         ),
-        peer_cert_file=peer_file(first.peer_cert_file),
-        peer_key_file=peer_file(first.peer_key_file),
-        audit_file=first.audit_file and str(audit.parent / f"{audit.stem}-{node_id}{audit.suffix}"),
+        peer_cert_file=peer_file(first_node_config.peer_cert_file),
+        peer_key_file=peer_file(first_node_config.peer_key_file),
+        audit_file=first_node_config.audit_file
+        and str(audit_path.parent / f"{audit_path.stem}-{node_id}{audit_path.suffix}"),
     )

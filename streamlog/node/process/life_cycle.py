@@ -151,8 +151,8 @@ async def _build_and_run_node(
 def _check_audit_file(path: str, data_directory: Path) -> None:
     """Refuse an `audit.file` inside the data directory, where it would make a new directory non-empty."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
-        why = f"is inside the data directory {data_directory}; choose a path outside it"
-        raise unusable_file_error("audit.file", path, why)
+        problem = f"is inside the data directory {data_directory}; choose a path outside it"
+        raise unusable_file_error("audit.file", path, problem)
 
 
 def _open_object_store(location: str, data_directory: Path) -> ObjectStore | None:
@@ -173,8 +173,10 @@ def _open_object_store(location: str, data_directory: Path) -> ObjectStore | Non
         )
     folder = Path(store.location)
     if folder.is_absolute() and folder.is_relative_to(data_directory.absolute()):
-        why = f"is inside the data directory {data_directory}; choose a folder that all nodes share"
-        raise unusable_file_error(key, location, why)
+        problem = (
+            f"is inside the data directory {data_directory}; choose a folder that all nodes share"
+        )
+        raise unusable_file_error(key, location, problem)
     return store
 
 
@@ -184,12 +186,12 @@ def _is_removed(node: StreamlogNode, node_id: int) -> bool:
 
 
 def _warn_if_unsecured(config: NodeConfig) -> None:
-    if missing := missing_security_settings(config):
+    if missing_settings := missing_security_settings(config):
         note = (
             "This node is unsecured, so anyone who can connect to it can read and change all data."
             " Run `streamlog cluster status` to see the next step in securing the cluster."
         )
-        _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing), "note": note})
+        _LOG.warning("node_is_open", extra={"lacks": ", ".join(missing_settings), "note": note})
 
 
 def _reload_settings(
@@ -273,56 +275,62 @@ async def _count_connections_forever(
 async def _run_until_stopped(
     node: StreamlogNode,
     stop: asyncio.Event,
-    end: Coroutine[Any, Any, Exception],
+    fatal_error_wait: Coroutine[Any, Any, Exception],
     on_failure: Callable[[], None],
-    **watching: Coroutine[Any, Any, None],
+    **watch_coroutines: Coroutine[Any, Any, None],
 ) -> None:
     """Start the node, run it until `stop` is set or it fails, and then stop it.
 
-    `end` waits for a fatal error and returns it, and this function then raises it. The `watching`
+    `fatal_error_wait` waits for a fatal error and returns it, and this function then raises it. The `watch_coroutines`
     coroutines run in the background for as long as the node does.
     """
-    starting = asyncio.ensure_future(node.start())
-    stopping = asyncio.ensure_future(stop.wait())
-    failing = asyncio.ensure_future(end)
-    watchers = [start_background(work, f"watch of {name}") for name, work in watching.items()]
+    start_task = asyncio.ensure_future(node.start())
+    stop_waiter = asyncio.ensure_future(stop.wait())
+    failure_waiter = asyncio.ensure_future(fatal_error_wait)
+    watchers = [
+        start_background(work, f"watch of {name}") for name, work in watch_coroutines.items()
+    ]
     try:
-        await asyncio.wait([starting, stopping, failing], return_when=asyncio.FIRST_COMPLETED)
-        if starting.done():
-            starting.result()
+        await asyncio.wait(
+            [start_task, stop_waiter, failure_waiter], return_when=asyncio.FIRST_COMPLETED
+        )
+        if start_task.done():
+            start_task.result()
             _warn_if_unsecured(node.settings.current)
             _LOG.info("node_started", extra={"address": node.address, "listeners": node.addresses})
-            await asyncio.wait([stopping, failing], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([stop_waiter, failure_waiter], return_when=asyncio.FIRST_COMPLETED)
     finally:
         if not isinstance(node.failure, DirectoryOutdated):
             notify_supervisor("STOPPING=1")
-            start_error = starting.done() and not starting.cancelled() and starting.exception()
+            start_error = (
+                start_task.done() and not start_task.cancelled() and start_task.exception()
+            )
             if not (stop.is_set() or isinstance(start_error, DirectoryOutdated)):
                 on_failure()
-        waiters = (starting, stopping, failing, *watchers)
+        waiters = (start_task, stop_waiter, failure_waiter, *watchers)
         for waiter in waiters:
             waiter.cancel()
         await asyncio.wait(waiters)
-        if starting.cancelled() or starting.exception() is None:  # Otherwise it never started.
+        if start_task.cancelled() or start_task.exception() is None:  # Otherwise it never started.
             _LOG.info("node_stopping")
         await node.stop()
-    if failing.done() and not failing.cancelled():
-        raise failing.result()
+    if failure_waiter.done() and not failure_waiter.cancelled():
+        raise failure_waiter.result()
     _LOG.info("node_stopped")
 
 
 async def _wait_for_fatal_error(node: StreamlogNode, disk: RealDisk) -> Exception:
     """Wait until the node fails or loses its directory lock, and return the reason."""
-    ends = [
+    waiters = [
         asyncio.ensure_future(node.wait_for_failure()),
         asyncio.ensure_future(disk.wait_for_lock_loss()),
     ]
     try:
-        done, _ = await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        return next(iter(done)).result()
+        finished_waiters, _ = await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
+        return next(iter(finished_waiters)).result()
     finally:
-        for end in ends:
-            end.cancel()
+        for waiter in waiters:
+            waiter.cancel()
 
 
 async def _notify_when_ready(node: StreamlogNode) -> None:
@@ -348,8 +356,10 @@ def explain_failure(error: Exception, config: NodeConfig, data_directory: Path) 
     if error.errno == errno.EAGAIN:
         return f"the data directory {data_directory} is in use by another process"
     if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST}:
-        where = error.filename or data_directory
-        return f"cannot write to the data directory {data_directory}: {error.strerror} ({where})"
+        failed_path = error.filename or data_directory
+        return (
+            f"cannot write to the data directory {data_directory}: {error.strerror} ({failed_path})"
+        )
     return f"{error.strerror or error} ({error.filename or data_directory})"
 
 
@@ -362,6 +372,6 @@ def _unbindable_address(error: OSError, config: NodeConfig) -> str:
         return config.bind
     if error.filename == config.operations_bind:
         return f"{error.filename} (operations.bind)"
-    if error.filename in {each.bind for each in config.listeners}:
+    if error.filename in {listener.bind for listener in config.listeners}:
         return f"{error.filename} (listeners)"
     return f"{error.filename} (peer.port)"

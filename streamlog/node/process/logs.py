@@ -99,12 +99,12 @@ class LogEventFormatter(logging.Formatter):
                 content["exception"] = redacted(self.formatException(failure))
             return json.dumps(content, default=lambda value: redacted(str(value)))
         fields = sorted({**values, "node": self._node_id}.items())
-        color = bold = plain = ""
+        color_code = bold_code = reset_code = ""
         if self._colored:
-            color = f"\x1b[{_COLORS.get(level, 0)}m"
-            bold = "\x1b[1m"
-            plain = "\x1b[0m"
-        line = f"{time} [{color}{level:<9}{plain}] {bold}{event:<30}{plain} [{record.name}] "
+            color_code = f"\x1b[{_COLORS.get(level, 0)}m"
+            bold_code = "\x1b[1m"
+            reset_code = "\x1b[0m"
+        line = f"{time} [{color_code}{level:<9}{reset_code}] {bold_code}{event:<30}{reset_code} [{record.name}] "
         line += " ".join(f"{name}={_field_text(value)}" for name, value in fields)
         text = line if failure is None else f"{line}\n{self.formatException(failure)}"
         return _redacted_text(text)
@@ -134,8 +134,10 @@ def _redacted_text(text: str) -> str:
 
 def _field_text(value: object) -> str:
     """Format a field's value, with quotes unless it is a single word."""
-    plain = isinstance(value, str) and value.isprintable() and not set(value) & set(" =\"'")
-    return str(value) if plain else repr(value)
+    is_single_word = (
+        isinstance(value, str) and value.isprintable() and not set(value) & set(" =\"'")
+    )
+    return str(value) if is_single_word else repr(value)
 
 
 class ProcessLogging:
@@ -154,9 +156,9 @@ class ProcessLogging:
         output.setFormatter(
             LogEventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
         )
-        waiting: queue.Queue[Any] = queue.Queue(EVENTS_WAITING_MAX)
-        self._handler = _DroppingHandler(waiting)
-        self._listener = _BoundedQueueListener(waiting, output)
+        event_queue: queue.Queue[Any] = queue.Queue(EVENTS_WAITING_MAX)
+        self._handler = _DroppingHandler(event_queue)
+        self._listener = _BoundedQueueListener(event_queue, output)
         root = logging.getLogger()
         root.addHandler(self._handler)
         root.setLevel(level.upper())

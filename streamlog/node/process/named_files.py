@@ -45,8 +45,8 @@ def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[st
         errors.append(
             unusable_file_error("certs.dir", directory, "is not a directory that can be read")
         )
-        implied = {Path(directory, name) for name in CERTS_DIR_FILES.values()}
-        paths = {key: path for key, path in paths.items() if Path(path) not in implied}
+        implied_paths = {Path(directory, name) for name in CERTS_DIR_FILES.values()}
+        paths = {key: path for key, path in paths.items() if Path(path) not in implied_paths}
     for key, path in paths.items():
         try:
             if key == "audit.file":
@@ -64,11 +64,11 @@ def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[st
 def _check_writable(key: str, path: str) -> None:
     file = Path(path)
     if not os.access(file.parent, os.X_OK) or not file.parent.is_dir():
-        why = f"the directory {file.parent} does not exist or is not accessible"
+        problem = f"the directory {file.parent} does not exist or is not accessible"
     elif file.is_dir():
-        why = "it is a directory"
+        problem = "it is a directory"
     elif not os.access(file if file.exists() else file.parent, os.W_OK):
-        why = "this user lacks the permission"
+        problem = "this user lacks the permission"
     else:
         return
-    raise unusable_file_error(key, path, f"can not be written: {why}")
+    raise unusable_file_error(key, path, f"can not be written: {problem}")

@@ -148,51 +148,55 @@ def check_settings(
 
     Raises CommandFailed when the file of settings can not be read at all.
     """
-    written = read_settings_file(file)
-    texts, origins = _gather_setting_texts(flags, environment, file, written)
-    of_files, notes = _file_problems_and_notes(texts, origins)
-    found = [*_setting_problems(texts, origins), *of_files]
-    return SettingsCheckResult(found, [*notes, *unknown_variable_notes(environment)], len(written))
+    file_settings = read_settings_file(file)
+    texts, origins = _gather_setting_texts(flags, environment, file, file_settings)
+    file_problems, notes = _file_problems_and_notes(texts, origins)
+    problems = [*_setting_problems(texts, origins), *file_problems]
+    return SettingsCheckResult(
+        problems, [*notes, *unknown_variable_notes(environment)], len(file_settings)
+    )
 
 
 def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, SettingOrigin]) -> list[str]:
-    found: list[str] = []
+    problems: list[str] = []
     for key, text in texts.items():
         try:
             parse_settings({key: text}, NODE_SETTINGS, "a node")
         except StreamlogError as error:
-            found.append(_message_with_origin(error, origins))
-    if not found:
+            problems.append(_message_with_origin(error, origins))
+    if not problems:
         try:
             config = NodeConfig.from_text(texts)
             nodes = derive_node_configs(config)
         except StreamlogError as error:
-            found.append(_message_with_origin(error, origins))
+            problems.append(_message_with_origin(error, origins))
         else:
             from streamlog.adapters.tls.certificates import (
                 certificate_problems,  # Only this command needs `ssl`.
             )
 
-            found += certificate_problems(config) + file_problems_of_additional_nodes(nodes)
-    return found
+            problems += certificate_problems(config) + file_problems_of_additional_nodes(nodes)
+    return problems
 
 
 def file_problems_of_additional_nodes(nodes: Sequence[NodeConfig]) -> list[str]:
     """Return the problems with the certificates and other files of every node except the host's first."""
     from streamlog.adapters.tls.certificates import certificate_problems
 
-    found = []
+    problems = []
     for node in nodes[1:]:
-        own = {key: path for key, path in paths_in_use(node).items() if path != nodes[0][key]}
-        errors, _ = check_files(own)
+        node_specific_paths = {
+            key: path for key, path in paths_in_use(node).items() if path != nodes[0][key]
+        }
+        errors, _ = check_files(node_specific_paths)
         for problem in (*(error.message for error in errors), *certificate_problems(node)):
             advice = (
                 "; each process needs its own peer certificate (streamlog certs init --processes)"
             )
-            found.append(
+            problems.append(
                 f"node {node.node_id}: {problem}{advice if problem.startswith('peer.') else ''}"
             )
-    return found
+    return problems
 
 
 def _file_problems_and_notes(
@@ -214,7 +218,7 @@ def _file_problems_and_notes(
 
 def unknown_variable_notes(environment: Mapping[str, str]) -> list[str]:
     """Return notes about environment variables that look like settings but are not."""
-    known = [
+    known_suffixes = [
         setting_environment_variable(key).removeprefix(ENVIRONMENT_PREFIX) for key in NODE_SETTINGS
     ]
     notes = []
@@ -225,15 +229,20 @@ def unknown_variable_notes(environment: Mapping[str, str]) -> list[str]:
         )
     if environment.get("STREAMLOG_CONFIG") == "":
         notes.append("STREAMLOG_CONFIG is set but empty, so it names no file of settings")
-    others = NON_SETTING_VARIABLES.union(FORMER_VARIABLES.values())
+    other_variables = NON_SETTING_VARIABLES.union(FORMER_VARIABLES.values())
     for name in sorted(environment):
-        if not name.startswith(ENVIRONMENT_PREFIX) or name in others:
+        if not name.startswith(ENVIRONMENT_PREFIX) or name in other_variables:
             continue
-        rest = name.removeprefix(ENVIRONMENT_PREFIX)
-        if rest in known:
+        suffix = name.removeprefix(ENVIRONMENT_PREFIX)
+        if suffix in known_suffixes:
             continue
-        near = " or ".join(ENVIRONMENT_PREFIX + each for each in get_close_matches(rest, known))
-        notes.append(f"{name} is not a setting" + (f"; did you mean {near}?" if near else ""))
+        suggestions = " or ".join(
+            ENVIRONMENT_PREFIX + similar_suffix
+            for similar_suffix in get_close_matches(suffix, known_suffixes)
+        )
+        notes.append(
+            f"{name} is not a setting" + (f"; did you mean {suggestions}?" if suggestions else "")
+        )
     return notes
 
 
@@ -241,18 +250,20 @@ def _gather_setting_texts(
     flags: Mapping[str, str],
     environment: Mapping[str, str],
     file: Path | None,
-    content: Mapping[str, str] | None = None,
+    file_settings: Mapping[str, str] | None = None,
 ) -> tuple[dict[str, str], dict[str, SettingOrigin]]:
     """Collect the text and the origin of each setting in the file, the environment and the options.
 
-    `content` holds the settings in `file` if the caller has read them already. That matters because the
+    `file_settings` holds the settings in `file` if the caller has read them already. That matters because the
     file may be a pipe, which can be read only once. Raises CommandFailed.
     """
     texts: dict[str, str] = {}
     origins: dict[str, SettingOrigin] = {}
     if file is not None:
-        for written, text in (read_settings_file(file) if content is None else content).items():
-            key = resolve_renamed_key(written)
+        for key_in_file, text in (
+            read_settings_file(file) if file_settings is None else file_settings
+        ).items():
+            key = resolve_renamed_key(key_in_file)
             texts[key], origins[key] = text, SettingOrigin("file", str(file))
     for key in NODE_SETTINGS:
         for variable in (FORMER_VARIABLES.get(key, ""), setting_environment_variable(key)):
@@ -293,7 +304,7 @@ def read_settings_file(path: Path) -> dict[str, str]:
 def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
     texts: dict[str, str] = {}
     for key, value in _flatten_tables(tables):
-        if isinstance(value, list) and all(isinstance(item, str) for item in value):
+        if isinstance(value, list) and all(isinstance(element, str) for element in value):
             text = ",".join(value)
         elif isinstance(value, bool | int | str):
             text = format_setting_value(value)

@@ -94,12 +94,13 @@ class NodeSupervisor:
             loop.add_reader(inbox.fileno(), self._receive_notification, inbox)
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    keepers = [
-                        tasks.create_task(self._keep_running(c, address)) for c in self._children
+                    restart_tasks = [
+                        tasks.create_task(self._keep_running(child, address))
+                        for child in self._children
                     ]
                     await self._stop.wait()
-                    for keeper in keepers:
-                        keeper.cancel()
+                    for restart_task in restart_tasks:
+                        restart_task.cancel()
             finally:
                 await self._stop_all()
                 loop.remove_reader(inbox.fileno())
@@ -122,8 +123,12 @@ class NodeSupervisor:
                 _LOG.warning(
                     "process_removed", extra={"child": child.node_id, "note": _REMOVED_NOTE}
                 )
-                self._children = [each for each in self._children if each is not child]
-            all_failed = all(each.has_failed or each.is_new for each in self._children)
+                self._children = [
+                    other_child for other_child in self._children if other_child is not child
+                ]
+            all_failed = all(
+                other_child.has_failed or other_child.is_new for other_child in self._children
+            )
             if not self._children or (all_failed and not self._was_any_node_ready):
                 self._failure_message = "no node of this host can run; the lines above say why"
                 self._stop.set()
@@ -159,12 +164,12 @@ class NodeSupervisor:
 
     def _receive_notification(self, inbox: socket.socket) -> None:
         """Read a readiness notification (sd_notify), and ignore it unless a child process sent it."""
-        state, attached, _, _ = inbox.recvmsg(
+        state, ancillary_data, _, _ = inbox.recvmsg(
             _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_SENDER_CREDENTIALS.size)
         )
-        sender, _, _ = _SENDER_CREDENTIALS.unpack(attached[0][2])
+        sender_pid, _, _ = _SENDER_CREDENTIALS.unpack(ancillary_data[0][2])
         for child in self._children:
-            if child.process and child.process.pid == sender and not self._stop.is_set():
+            if child.process and child.process.pid == sender_pid and not self._stop.is_set():
                 child.is_ready = state == b"READY=1"
                 self._was_any_node_ready |= child.is_ready
                 self._report_readiness()
@@ -172,8 +177,10 @@ class NodeSupervisor:
     def _report_readiness(self) -> None:
         if self._children[0].is_ready or (self._children[0].is_new and self._was_any_node_ready):
             self._first_node_ready.set()
-        if waiting := [str(child.node_id) for child in self._children if not child.is_ready]:
-            notify_supervisor(f"STATUS=Nodes that are not ready: {', '.join(waiting)}")
+        if unready_node_ids := [
+            str(child.node_id) for child in self._children if not child.is_ready
+        ]:
+            notify_supervisor(f"STATUS=Nodes that are not ready: {', '.join(unready_node_ids)}")
         else:
             notify_supervisor(f"READY=1\nSTATUS=All {len(self._children)} nodes are running")
             _LOG.info("host_ready", extra={"nodes": [child.node_id for child in self._children]})
@@ -191,18 +198,18 @@ class NodeSupervisor:
         That is safe because they share no partition, so none transfers its leadership to another.
         """
         notify_supervisor("STOPPING=1")
-        running = self._running_processes()
-        for process in running.values():
+        processes_by_node_id = self._running_processes()
+        for process in processes_by_node_id.values():
             assert process.stdin is not None
             process.stdin.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(self._leadership_handover_ms / 1_000 + STOP_MARGIN_S):
-                for process in running.values():
+                for process in processes_by_node_id.values():
                     await process.wait()
         for process in self._running_processes().values():
             with suppress(ProcessLookupError):
                 process.kill()
-        for node_id, process in running.items():
+        for node_id, process in processes_by_node_id.items():
             if await process.wait() and not self._failure_message:
                 self._failure_message = (
                     f"node {node_id} did not stop gracefully; it recovers at its next start"

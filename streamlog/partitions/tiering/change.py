@@ -66,13 +66,17 @@ class TierChange:
         self._previous_order = records.last_cleaning_order
         self._start = partition.start
         self._committed_orders = [
-            o for o in records.orders if o.position < partition.group.commit_end
+            order for order in records.orders if order.position < partition.group.commit_end
         ]
         self._transactions = records.transactions
-        old = self._previous_order.tier
-        self.stamp = TierStamp(partition.group.term, old.stamp.serial + 1 if old else 1, attempt)
-        self._tier = replace(old, stamp=self.stamp) if old else Tier(self.stamp)
-        self._dropped_object_names = [formats.catalog_name(old.stamp)] if old else []
+        previous_tier = self._previous_order.tier
+        self.stamp = TierStamp(
+            partition.group.term, previous_tier.stamp.serial + 1 if previous_tier else 1, attempt
+        )
+        self._tier = replace(previous_tier, stamp=self.stamp) if previous_tier else Tier(self.stamp)
+        self._dropped_object_names = (
+            [formats.catalog_name(previous_tier.stamp)] if previous_tier else []
+        )
         self.catalog = TierCatalog()
         self.has_rebuilt_catalog = False
         """Whether `open` has rebuilt the catalog. Such a change does nothing else."""
@@ -84,22 +88,23 @@ class TierChange:
 
         If the list (the catalog) is lost, it is rebuilt from the objects.
         """
-        if (old := self._previous_order.tier) is None:
+        if (previous_tier := self._previous_order.tier) is None:
             await self._folder.write_marker()
             return
         try:
-            catalog = await self._folder.read_catalog(old.stamp)
+            catalog = await self._folder.read_catalog(previous_tier.stamp)
         except (ObjectMissing, ObjectDamaged):
             catalog = await self._rebuild_catalog()
             self.has_rebuilt_catalog = True
-        expired = catalog.index_of_offset(self._start)
+        expired_count = catalog.index_of_offset(self._start)
         self._dropped_object_names += (
-            each.name for each in catalog.entries_between(0, min(expired, EXPIRED_OBJECTS_MAX))
+            entry.name
+            for entry in catalog.entries_between(0, min(expired_count, EXPIRED_OBJECTS_MAX))
         )
-        self.leaves_garbage = self.has_rebuilt_catalog or expired > EXPIRED_OBJECTS_MAX
-        self.catalog = catalog.entries_between(expired, len(catalog))
+        self.leaves_garbage = self.has_rebuilt_catalog or expired_count > EXPIRED_OBJECTS_MAX
+        self.catalog = catalog.entries_between(expired_count, len(catalog))
 
-    async def upload(self, due: Sequence[SegmentToUpload]) -> None:
+    async def upload(self, due_segments: Sequence[SegmentToUpload]) -> None:
         """Upload these segments to the object store, oldest first, up to OBJECTS_PER_CHANGE_MAX objects.
 
         The segments must not contain an open transaction.
@@ -111,12 +116,14 @@ class TierChange:
             raise StoreFailed(
                 f"the partition has {OBJECTS_MAX:,} objects, which is the limit; lower its retention"
             )
-        if not self.catalog and offset < creation.offset_at(due[-1].end):
+        if not self.catalog and offset < creation.offset_at(due_segments[-1].end):
             # A batch that a trim has split stays whole, so that it keeps its producer.
             offset = Offset(
-                read_size_and_offsets(await self._records.read_local(offset, due[-1].end, 1), 0)[1]
+                read_size_and_offsets(
+                    await self._records.read_local(offset, due_segments[-1].end, 1), 0
+                )[1]
             )
-        for segment in due:
+        for segment in due_segments:
             while (
                 offset < creation.offset_at(segment.end) and len(entries) < OBJECTS_PER_CHANGE_MAX
             ):
@@ -129,11 +136,11 @@ class TierChange:
                     )
                 )
                 offset = entries[-1].end
-        count = len(self.catalog)
+        object_count = len(self.catalog)
         holes_end = self._tier.holes_end
         if self._transactions is not None:
             holes_end = max(holes_end, creation.offset_at(self._transactions.aborted_end))
-        self.catalog = self.catalog.with_replaced_entries(count, count, entries)
+        self.catalog = self.catalog.with_replaced_entries(object_count, object_count, entries)
         self._tier = replace(self._tier, end=offset, holes_end=holes_end)
 
     async def erase(self) -> int:
@@ -146,39 +153,56 @@ class TierChange:
         catalog = self.catalog
         creation = self._partition.creation
         orders = pending_tier_erasures(self._committed_orders)
-        through = tier.erasing_through or orders[-1].position
+        erasure_position = tier.erasing_through or orders[-1].position
         rules = blocks.erasure_rules(orders, creation)
-        first = catalog.index_of_offset(tier.erasing_from)
-        last = min(len(catalog), catalog.index_of_offset(creation.offset_at(through) - 1) + 1)
-        entries = list(catalog.entries_between(first, min(last, first + OBJECTS_PER_CHANGE_MAX)))
-        read_bytes = sum(each.size_bytes for each in entries)
-        for number, entry in enumerate(entries):
-            stored = await self._download_blocks(entry)
+        start_index = catalog.index_of_offset(tier.erasing_from)
+        end_index = min(
+            len(catalog), catalog.index_of_offset(creation.offset_at(erasure_position) - 1) + 1
+        )
+        entries = list(
+            catalog.entries_between(
+                start_index, min(end_index, start_index + OBJECTS_PER_CHANGE_MAX)
+            )
+        )
+        read_bytes = sum(entry.size_bytes for entry in entries)
+        for entry_index, entry in enumerate(entries):
+            object_blocks = await self._download_blocks(entry)
             is_changed = False
-            for at, frames in enumerate(stored):
-                stored[at] = await self._filter_block(frames, rules)
-                is_changed |= stored[at] is not frames
+            for block_index, frames in enumerate(object_blocks):
+                object_blocks[block_index] = await self._filter_block(frames, rules)
+                is_changed |= object_blocks[block_index] is not frames
             if is_changed:
-                entries[number] = await self._upload_object(entry.with_stamp(self.stamp), stored)
+                entries[entry_index] = await self._upload_object(
+                    entry.with_stamp(self.stamp), object_blocks
+                )
                 self._dropped_object_names.append(entry.name)
-        self.catalog = catalog.with_replaced_entries(first, first + len(entries), entries)
-        if first + len(entries) < last:
-            self._tier = replace(tier, erasing_through=through, erasing_from=entries[-1].end)
+        self.catalog = catalog.with_replaced_entries(
+            start_index, start_index + len(entries), entries
+        )
+        if start_index + len(entries) < end_index:
+            self._tier = replace(
+                tier, erasing_through=erasure_position, erasing_from=entries[-1].end
+            )
         else:
             self._tier = replace(
-                tier, erased_through=through, erasing_through=Position(0), erasing_from=Offset(0)
+                tier,
+                erased_through=erasure_position,
+                erasing_through=Position(0),
+                erasing_from=Offset(0),
             )
         return read_bytes
 
     async def commit(self) -> None:
         """Write the new list of objects (the catalog), and commit a Raft entry that makes it current."""
         tier = await self._worker.run(self._tier_with_totals)
-        content = await self._worker.run(partial(self.catalog.encode, self.stamp))
-        await self._folder.put(formats.catalog_name(self.stamp), content)
+        encoded_catalog = await self._worker.run(partial(self.catalog.encode, self.stamp))
+        await self._folder.put(formats.catalog_name(self.stamp), encoded_catalog)
 
-        def plan(last: CleaningOrder) -> CleaningOrder:
+        def plan(last_order: CleaningOrder) -> CleaningOrder:
             self._check_may_still_commit()
-            return replace(last, tier=replace(tier, created_at=tier.created_at or last.position))
+            return replace(
+                last_order, tier=replace(tier, created_at=tier.created_at or last_order.position)
+            )
 
         await self._partition.orders.issue_order(plan)
 
@@ -194,14 +218,14 @@ class TierChange:
         uploaded.
         """
         group = self._partition.group
-        last = self._records.last_cleaning_order
-        before = self._previous_order
+        last_order = self._records.last_cleaning_order
+        previous_order = self._previous_order
         if (
             not self._partition.is_leader
             or group.term != self.stamp.term
-            or last.tier != before.tier
-            or last.compact_below != before.compact_below
-            or last.tombstones_below != before.tombstones_below
+            or last_order.tier != previous_order.tier
+            or last_order.compact_below != previous_order.compact_below
+            or last_order.tombstones_below != previous_order.tombstones_below
         ):
             raise NotLeader(group.creation.group_id, group.term, group.leader)
 
@@ -224,20 +248,30 @@ class TierChange:
         """
         records = self._records
         creation = self._partition.creation
-        uncleaned = [o for o in self._committed_orders if o.position > records.history.manifest.end]
-        found: list[bytes] = []
-        room_bytes = OBJECT_BYTES
-        while offset < creation.offset_at(end) and room_bytes > 0 and len(found) < BLOCKS_MAX:
+        unapplied_orders = [
+            order
+            for order in self._committed_orders
+            if order.position > records.history.manifest.end
+        ]
+        object_blocks: list[bytes] = []
+        remaining_bytes = OBJECT_BYTES
+        while (
+            offset < creation.offset_at(end)
+            and remaining_bytes > 0
+            and len(object_blocks) < BLOCKS_MAX
+        ):
             frames = await records.read_local(offset, end, blocks.BLOCK_BYTES, self._transactions)
-            found.append(
-                await self._filter_block(frames, blocks.erasure_rules(uncleaned, creation, offset))
+            object_blocks.append(
+                await self._filter_block(
+                    frames, blocks.erasure_rules(unapplied_orders, creation, offset)
+                )
             )
-            room_bytes -= len(found[-1])
+            remaining_bytes -= len(object_blocks[-1])
             offset = await self._worker.run(partial(blocks.end_of, frames))
         if offset > creation.offset_at(end):
             # The object would get the age of the segment, so its later records would expire early.
             raise leader_unavailable_error("the cleaner has joined the segment to a later one")
-        return found
+        return object_blocks
 
     async def _filter_block(self, frames: bytes, rules: Rules) -> bytes:
         return await self._worker.run(partial(blocks.filter_block, frames, rules, self._identity))
@@ -292,8 +326,8 @@ class TierChange:
 
 
 def _names_by_end_offset(names: Iterable[str]) -> dict[int | None, list[tuple[TierStamp, str]]]:
-    found: dict[int | None, list[tuple[TierStamp, str]]] = {}
+    names_by_end_offset: dict[int | None, list[tuple[TierStamp, str]]] = {}
     for name in names:
-        if (parsed := formats.parse_object_name(name)) is not None:
-            found.setdefault(parsed.end, []).append((parsed.stamp, name))
-    return found
+        if (parsed_name := formats.parse_object_name(name)) is not None:
+            names_by_end_offset.setdefault(parsed_name.end, []).append((parsed_name.stamp, name))
+    return names_by_end_offset

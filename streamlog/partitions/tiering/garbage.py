@@ -19,29 +19,50 @@ SWEEP_INTERVAL_MS: Final = 3_600_000
 
 
 def find_garbage_objects(
-    sizes: Mapping[str, int], catalog: TierCatalog, stamp: TierStamp, decided: tuple[int, int]
+    sizes_by_name: Mapping[str, int],
+    catalog: TierCatalog,
+    stamp: TierStamp,
+    last_decided_change: tuple[int, int],
 ) -> list[str]:
     """Return the names of a partition's objects that no present or future catalog can list.
 
-    `sizes` has the names of all objects, and `stamp` identifies the committed `catalog`. `decided` is a
+    `sizes_by_name` has the names of all objects, and `stamp` identifies the committed `catalog`. `last_decided_change` is a
     (term, serial number) up to which every change of the objects had committed or failed for good while
     that catalog was current. The objects of later changes are kept, because those changes may still
     commit.
     """
-    listed = {catalog_name(stamp), *(entry.name for entry in catalog)}
-    others = ((name, parse_object_name(name)) for name in sizes if name not in listed)
-    stamps = ((name, parsed.stamp) for name, parsed in others if parsed is not None)
-    return [name for name, written in stamps if (written.term, written.serial) <= decided]
+    listed_names = {catalog_name(stamp), *(entry.name for entry in catalog)}
+    unlisted_objects = (
+        (name, parse_object_name(name)) for name in sizes_by_name if name not in listed_names
+    )
+    stamps = (
+        (name, parsed_name.stamp)
+        for name, parsed_name in unlisted_objects
+        if parsed_name is not None
+    )
+    return [
+        name
+        for name, object_stamp in stamps
+        if (object_stamp.term, object_stamp.serial) <= last_decided_change
+    ]
 
 
-def describe_lost_objects(sizes: Mapping[str, int], catalog: TierCatalog, location: str) -> str:
+def describe_lost_objects(
+    sizes_by_name: Mapping[str, int], catalog: TierCatalog, location: str
+) -> str:
     """Return a message about the catalog's objects that are missing or have the wrong size, or ""."""
-    if not (lost := [each for each in catalog if sizes.get(each.name) != each.size_bytes]):
+    if not (
+        lost_objects := [
+            entry for entry in catalog if sizes_by_name.get(entry.name) != entry.size_bytes
+        ]
+    ):
         return ""
-    more = f", and so are {len(lost) - 1:,} earlier objects" if len(lost) > 1 else ""
+    earlier_objects_note = (
+        f", and so are {len(lost_objects) - 1:,} earlier objects" if len(lost_objects) > 1 else ""
+    )
     return (
-        f"{location}/{lost[-1].name} is missing or incomplete{more}; restore what is lost, or trim"
-        f" the partition to offset {lost[-1].end}"
+        f"{location}/{lost_objects[-1].name} is missing or incomplete{earlier_objects_note}; restore what is lost, or trim"
+        f" the partition to offset {lost_objects[-1].end}"
     )
 
 
@@ -63,19 +84,19 @@ class DeletedTopicSweeper:
         deleted_count = state.next_topic_id - len(state.topics)
         if deleted_count == self._deleted_topic_count and now_ms < self._next_sweep_ms:
             return
-        for place in await self._store.list_partitions():
-            if place[0] in state.topics or place[0] >= state.next_topic_id:
+        for partition_id in await self._store.list_partitions():
+            if partition_id[0] in state.topics or partition_id[0] >= state.next_topic_id:
                 continue
-            emptied_ms = self._folder_emptied_at_ms.get(place)
+            emptied_ms = self._folder_emptied_at_ms.get(partition_id)
             if emptied_ms is not None and now_ms < emptied_ms + SWEEP_INTERVAL_MS:
                 continue
-            folder = TierFolder(self._store, *place)
+            folder = TierFolder(self._store, *partition_id)
             for name in filter(parse_object_name, await folder.list_object_sizes()):
                 await folder.delete(name)
             if emptied_ms is None:
-                self._folder_emptied_at_ms[place] = now_ms
+                self._folder_emptied_at_ms[partition_id] = now_ms
             else:
                 await folder.delete_marker()
-                del self._folder_emptied_at_ms[place]
+                del self._folder_emptied_at_ms[partition_id]
         self._deleted_topic_count = deleted_count
         self._next_sweep_ms = now_ms + SWEEP_INTERVAL_MS

@@ -46,31 +46,34 @@ def segments_to_upload(
         end = min(end, first_retained_offset(extents, 0, window, now_ms))
     return [
         SegmentToUpload(
-            Position(each.end), each.size_bytes, each.max_timestamp_ms, following.created_at_ms
+            Position(extent.end),
+            extent.size_bytes,
+            extent.max_timestamp_ms,
+            next_extent.created_at_ms,
         )
-        for each, following in pairwise(extents)
-        if each.end <= end
+        for extent, next_extent in pairwise(extents)
+        if extent.end <= end
     ]
 
 
 def objects_as_segment_extents(
-    tier: Tier, oldest: TierCatalog, start: Offset, creation: GroupCreation, now_ms: int
+    tier: Tier, oldest_objects: TierCatalog, start: Offset, creation: GroupCreation, now_ms: int
 ) -> list[SegmentExtent]:
     """Describe a partition's objects in the object store as if they were segments, for retention.
 
-    `oldest` holds the first entries of the partition's catalog, if they are cached. All other objects
+    `oldest_objects` holds the first entries of the partition's catalog, if they are cached. All other objects
     count as one segment. Retention therefore never waits for the object store, and deletes nothing too
     early while the store is unreachable.
     """
     extents = []
-    rest_bytes = tier.size_bytes
-    position = creation.first_position
-    for entry in oldest:
-        rest_bytes -= entry.size_bytes
+    remaining_bytes = tier.size_bytes
+    position_of = creation.first_position
+    for entry in oldest_objects:
+        remaining_bytes -= entry.size_bytes
         is_plausible = NO_TIMESTAMP != entry.newest_ms <= now_ms
         newest_ms = entry.newest_ms if is_plausible else min(entry.closed_at_ms, now_ms)
-        extents.append(SegmentExtent(position(entry.end), entry.size_bytes, newest_ms, now_ms))
-    if rest_bytes:
+        extents.append(SegmentExtent(position_of(entry.end), entry.size_bytes, newest_ms, now_ms))
+    if remaining_bytes:
         newest_ms = min(tier.max_timestamp_ms, now_ms)
-        extents.append(SegmentExtent(position(tier.end), rest_bytes, newest_ms, now_ms))
-    return [each for each in extents if each.end > position(start)]
+        extents.append(SegmentExtent(position_of(tier.end), remaining_bytes, newest_ms, now_ms))
+    return [extent for extent in extents if extent.end > position_of(start)]

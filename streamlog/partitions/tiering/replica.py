@@ -124,7 +124,7 @@ class TieredReplica:
 
         Return whether a change to the partition's objects was committed meanwhile.
         """
-        before = self._committed_order.tier
+        previous_tier = self._committed_order.tier
         self._failures = []
         self.has_work_left = False
         self._term = self._group.term
@@ -142,10 +142,10 @@ class TieredReplica:
         )
         if failure and not self.failure:
             self.failing_since_ms = self._now_ms()
-            names = {"topic": topic.name, "partition": self.partition.number}
-            _LOG.warning("tiering_failed", extra={**names, "reason": failure})
+            log_fields = {"topic": topic.name, "partition": self.partition.number}
+            _LOG.warning("tiering_failed", extra={**log_fields, "reason": failure})
         self.failure = failure
-        return self._committed_order.tier != before
+        return self._committed_order.tier != previous_tier
 
     @contextmanager
     def _recording_failure(self) -> Iterator[None]:
@@ -178,20 +178,22 @@ class TieredReplica:
 
         If tiered storage was just enabled, this only creates the partition's empty catalog.
         """
-        due = await self._find_segments_to_upload(config)
-        oldest = self.oldest_objects.entries
+        due_segments = await self._find_segments_to_upload(config)
+        oldest_entries = self.oldest_objects.entries
         if not self.due_bytes:
             self.upload_due_since_ms = self._now_ms()
-        self.due_bytes = sum(each.size_bytes for each in due)
+        self.due_bytes = sum(segment.size_bytes for segment in due_segments)
         is_new = config.remote_storage_enable and self._committed_order.tier is None
-        has_expired = len(oldest) > 0 and oldest[0].end <= self.partition.start
-        if not self._may_change_tier or not (due or is_new or has_expired or self._is_catalog_lost):
+        has_expired = len(oldest_entries) > 0 and oldest_entries[0].end <= self.partition.start
+        if not self._may_change_tier or not (
+            due_segments or is_new or has_expired or self._is_catalog_lost
+        ):
             return
         async with self._resources.change_slots:
             # The tier exists before its first object does, so that every erasure looks at the store.
             if (change := await self._begin_tier_change()) is not None:
-                if due and not is_new and not change.has_rebuilt_catalog:
-                    await change.upload(due)
+                if due_segments and not is_new and not change.has_rebuilt_catalog:
+                    await change.upload(due_segments)
                 await self._commit_change(change)
 
     async def _find_segments_to_upload(self, config: TopicConfig) -> list[SegmentToUpload]:
@@ -199,47 +201,51 @@ class TieredReplica:
             return []
         clock = self._resources.clock
         records = self._log.records
-        certain_ms = clock.deletion_time_ms()
-        now_ms = certain_ms or clock.wall_ms()
-        is_certain = certain_ms is not None
+        deletion_time_ms = clock.deletion_time_ms()
+        now_ms = deletion_time_ms or clock.wall_ms()
+        is_time_certain = deletion_time_ms is not None
         # This also closes a stale segment, which followers must do too.
         extents = await records.extents_for_retention(
-            local_retention_policy(config, is_time_certain=is_certain), now_ms
+            local_retention_policy(config, is_time_certain=is_time_certain), now_ms
         )
         if not self._may_change_tier or is_compaction_due(records, records.last_cleaning_order):
             return []
-        first = max(self._committed_order.tier_end, self.partition.start)
-        stable = records.stable_end(self._group.commit_end)
+        first_offset = max(self._committed_order.tier_end, self.partition.start)
+        stable_end = records.stable_end(self._group.commit_end)
         offset_at = records.creation.offset_at
-        due = segments_to_upload(extents, config, now_ms, is_time_certain=is_certain)
-        return [each for each in due if first < offset_at(each.end) and each.end <= stable]
+        due_segments = segments_to_upload(extents, config, now_ms, is_time_certain=is_time_certain)
+        return [
+            segment
+            for segment in due_segments
+            if first_offset < offset_at(segment.end) and segment.end <= stable_end
+        ]
 
     async def _erase_if_due(self) -> None:
-        shared = self._resources
+        resources = self._resources
 
         def is_due() -> bool:
             orders = pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
             self.has_work_left |= bool(orders)
-            is_committed = any(each.position < self._group.commit_end for each in orders)
-            return is_committed and self._now_ms() >= shared.erase_at_ms
+            is_committed = any(order.position < self._group.commit_end for order in orders)
+            return is_committed and self._now_ms() >= resources.erase_at_ms
 
         if not is_due():
             return
-        async with shared.change_slots:
+        async with resources.change_slots:
             began_ms = self._now_ms()
             if is_due() and (change := await self._begin_tier_change()) is not None:
                 read_bytes = 0 if change.has_rebuilt_catalog else await change.erase()
-                due_ms = 1_000 * read_bytes / shared.settings.current.cleaner_bytes_per_second
-                shared.erase_at_ms = max(shared.erase_at_ms, began_ms) + due_ms
+                due_ms = 1_000 * read_bytes / resources.settings.current.cleaner_bytes_per_second
+                resources.erase_at_ms = max(resources.erase_at_ms, began_ms) + due_ms
                 await self._commit_change(change)
 
     async def _begin_tier_change(self) -> TierChange | None:
         """Return an opened `TierChange`, or None if this replica has lost its leadership meanwhile."""
-        shared = self._resources
+        resources = self._resources
         if not self._may_change_tier or self._group.term != self._term:
             return None
-        attempt = next(shared.attempts) % (1 << 32) << 32 | shared.random.getrandbits(32)
-        change = TierChange(self.partition, self._folder, shared.store.worker, attempt)
+        attempt = next(resources.attempts) % (1 << 32) << 32 | resources.random.getrandbits(32)
+        change = TierChange(self.partition, self._folder, resources.store.worker, attempt)
         await change.open()
         return change
 
@@ -264,8 +270,8 @@ class TieredReplica:
         This also detects objects that the catalog lists, but that are missing.
         """
         tier = self._committed_order.tier
-        leads = self._may_change_tier
-        run = self._resources.store.worker.run
+        is_leader = self._may_change_tier
+        run_on_worker = self._resources.store.worker.run
         if tier is None or (term := self._log.term_at(self._group.commit_end)) is None:
             return
         has_doubts = self._lost_objects_message or self._log.records.tier_reader.failure
@@ -276,28 +282,36 @@ class TieredReplica:
         )
         is_due = term != self._last_sweep_term or self._now_ms() >= self._last_sweep_ms + pause_ms
         is_wanted = self.last_swept_erasure < self.erasure_awaiting_sweep <= tier.erased_through
-        if not (is_wanted or (leads and is_due)):
+        if not (is_wanted or (is_leader and is_due)):
             return
         # Only the leader knows that none of its own changes is under way.
-        decided = term, tier.stamp.serial + leads
+        last_decided_change = term, tier.stamp.serial + is_leader
         async with self._resources.check_slots:
             try:
                 catalog = await self._folder.read_catalog(tier.stamp)
             except (ObjectMissing, ObjectDamaged):
-                if not leads:
+                if not is_leader:
                     raise
                 self._is_catalog_lost = True
                 return
-            if leads:
+            if is_leader:
                 self.oldest_objects = OldestTierObjects(
                     tier.stamp, catalog.entries_between(0, EXPIRED_OBJECTS_MAX)
                 )
-            sizes = await self._folder.list_object_sizes()
-            self._lost_objects_message = await run(
-                partial(garbage.describe_lost_objects, sizes, catalog, self._folder.location)
+            sizes_by_name = await self._folder.list_object_sizes()
+            self._lost_objects_message = await run_on_worker(
+                partial(
+                    garbage.describe_lost_objects, sizes_by_name, catalog, self._folder.location
+                )
             )
-            for name in await run(
-                partial(garbage.find_garbage_objects, sizes, catalog, tier.stamp, decided)
+            for name in await run_on_worker(
+                partial(
+                    garbage.find_garbage_objects,
+                    sizes_by_name,
+                    catalog,
+                    tier.stamp,
+                    last_decided_change,
+                )
             ):
                 await self._folder.delete(name)
         self.last_swept_erasure = tier.erased_through
@@ -333,13 +347,16 @@ class TieredReplica:
         if log.records.history.outgoing_install_count:
             self._waiting_for_follower_since_ms = None
             return Offset(0)
-        reached = self._group.replica_progress().values()
-        needed = min((offset_at(each) for each in reached if each >= log.start.end), default=end)
-        if needed < end:
+        replica_positions = self._group.replica_progress().values()
+        first_needed_offset = min(
+            (offset_at(position) for position in replica_positions if position >= log.start.end),
+            default=end,
+        )
+        if first_needed_offset < end:
             self._waiting_for_follower_since_ms = (
                 self._waiting_for_follower_since_ms or self._now_ms()
             )
             if self._now_ms() - self._waiting_for_follower_since_ms < FOLLOWER_WAIT_MS:
-                return needed
+                return first_needed_offset
         self._waiting_for_follower_since_ms = None
         return end

@@ -110,10 +110,12 @@ class TieringScheduler:
         if (tier := _tier_of(group)) is None:
             return []
         replica = self._replica(group.creation.group_id)
-        oldest = TierCatalog()
+        oldest_objects = TierCatalog()
         if replica and replica.oldest_objects.stamp == tier.stamp:
-            oldest = replica.oldest_objects.entries
-        return objects_as_segment_extents(tier, oldest, start_offset(group), group.creation, now_ms)
+            oldest_objects = replica.oldest_objects.entries
+        return objects_as_segment_extents(
+            tier, oldest_objects, start_offset(group), group.creation, now_ms
+        )
 
     def has_erased(self, log: GroupLog, position: Position) -> bool:
         """Return whether the records that the order at `position` erases are gone from the object store.
@@ -133,15 +135,15 @@ class TieringScheduler:
 
         Return None unless that deletion is the only step left before `has_erased` is true.
         """
-        if (scheduled := self._scheduled_replicas.get(log.creation.group_id)) is None:
+        if (scheduled_replica := self._scheduled_replicas.get(log.creation.group_id)) is None:
             return None
-        replica = scheduled.replica
-        tier = _tier_of(scheduled.replica.partition.group)
+        replica = scheduled_replica.replica
+        tier = _tier_of(scheduled_replica.replica.partition.group)
         if tier is None or not replica.last_swept_erasure < position <= tier.erased_through:
             return None
         replica.erasure_awaiting_sweep = position
-        self._start_replica_task(scheduled)
-        return scheduled.task
+        self._start_replica_task(scheduled_replica)
+        return scheduled_replica.task
 
     def status(self, group: ReplicatedGroup) -> TierStatus | None:
         """Describe a replica's tiered storage, or return None if it has no objects and will get none."""
@@ -183,65 +185,71 @@ class TieringScheduler:
         return self._resources.settings.current.retention_check_ms
 
     def _replica(self, group_id: GroupId) -> TieredReplica | None:
-        scheduled = self._scheduled_replicas.get(group_id)
-        return scheduled.replica if scheduled else None
+        scheduled_replica = self._scheduled_replicas.get(group_id)
+        return scheduled_replica.replica if scheduled_replica else None
 
     def _is_tiering_enabled(self, group: ReplicatedGroup) -> bool:
         topic = self._view.topic_by_id(group.creation.topic_id)
         return topic is not None and topic.config.remote_storage_enable
 
     async def _schedule_replicas(self) -> None:
-        known = self._view.metadata_offset, len(self._host.groups)
+        metadata_fingerprint = self._view.metadata_offset, len(self._host.groups)
         if (
-            is_full := known != self._last_metadata_seen
+            is_full_round := metadata_fingerprint != self._last_metadata_seen
             or self._now_ms() >= self._next_full_round_ms
         ):
             self._last_metadata_seen, self._next_full_round_ms = (
-                known,
+                metadata_fingerprint,
                 self._now_ms() + self._check_interval_ms(),
             )
             await self._refresh_tiered_replicas()
-        everything = list(self._scheduled_replicas.values())
-        if is_full and everything:
+        scheduled_replicas = list(self._scheduled_replicas.values())
+        if is_full_round and scheduled_replicas:
             # One replica looks for its catalog again, so that an idle node notices an outage too.
             self._full_rounds += 1
-            everything[self._full_rounds % len(everything)].replica.verified_catalog_stamp = None
-        for count, scheduled in enumerate(everything, start=1):
-            replica = scheduled.replica
-            has_grown = scheduled.commit_end != replica.partition.group.commit_end
-            if is_full or has_grown or replica.has_work_left or replica.failure:
-                self._start_replica_task(scheduled)
+            scheduled_replicas[
+                self._full_rounds % len(scheduled_replicas)
+            ].replica.verified_catalog_stamp = None
+        for count, scheduled_replica in enumerate(scheduled_replicas, start=1):
+            replica = scheduled_replica.replica
+            has_grown = scheduled_replica.commit_end != replica.partition.group.commit_end
+            if is_full_round or has_grown or replica.has_work_left or replica.failure:
+                self._start_replica_task(scheduled_replica)
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
     async def _refresh_tiered_replicas(self) -> None:
-        for group_id, scheduled in list(self._scheduled_replicas.items()):
-            if self._host.groups.get(group_id) is not scheduled.replica.partition.group:
+        for group_id, scheduled_replica in list(self._scheduled_replicas.items()):
+            if self._host.groups.get(group_id) is not scheduled_replica.replica.partition.group:
                 del self._scheduled_replicas[group_id]
-                if scheduled.task is not None:
-                    scheduled.task.cancel()
+                if scheduled_replica.task is not None:
+                    scheduled_replica.task.cancel()
         for count, (group_id, group) in enumerate(list(self._host.groups.items()), start=1):
             is_new = (
                 group_id not in self._scheduled_replicas and not group.creation.freed_by_snapshots
             )
             if is_new and (self._is_tiering_enabled(group) or _tier_of(group)):
                 with suppress(StreamlogError):  # The replica was removed just now.
-                    found = self._partitions.find(group.creation.topic_id, group.creation.partition)
+                    partition = self._partitions.find(
+                        group.creation.topic_id, group.creation.partition
+                    )
                     self._scheduled_replicas[group_id] = _ScheduledReplica(
-                        TieredReplica(found, self._resources)
+                        TieredReplica(partition, self._resources)
                     )
             if count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
-    def _start_replica_task(self, scheduled: _ScheduledReplica) -> None:
-        if scheduled.task is None and self._now_ms() >= scheduled.retry_at_ms:
-            scheduled.task = self._tasks.start(self._work_on_replica(scheduled), "tier a partition")
+    def _start_replica_task(self, scheduled_replica: _ScheduledReplica) -> None:
+        if scheduled_replica.task is None and self._now_ms() >= scheduled_replica.retry_at_ms:
+            scheduled_replica.task = self._tasks.start(
+                self._work_on_replica(scheduled_replica), "tier a partition"
+            )
 
-    async def _work_on_replica(self, scheduled: _ScheduledReplica) -> None:
-        replica = scheduled.replica
-        partition = scheduled.replica.partition
+    async def _work_on_replica(self, scheduled_replica: _ScheduledReplica) -> None:
+        replica = scheduled_replica.replica
+        partition = scheduled_replica.replica.partition
         while (topic := self._view.topic_by_id(partition.topic_id)) is not None:
-            scheduled.commit_end = partition.group.commit_end
+            scheduled_replica.commit_end = partition.group.commit_end
             if (
                 partition.removed
                 or partition.log.needs_install
@@ -250,8 +258,10 @@ class TieringScheduler:
                 break
         if replica.failure:
             pause_ms = (self._now_ms() - replica.failing_since_ms) / 4
-            scheduled.retry_at_ms = self._now_ms() + min(pause_ms, self._check_interval_ms())
-        scheduled.task = None
+            scheduled_replica.retry_at_ms = self._now_ms() + min(
+                pause_ms, self._check_interval_ms()
+            )
+        scheduled_replica.task = None
 
     async def _sweep_deleted_topics(self) -> None:
         metadata = self._host.groups.get(METADATA_GROUP)

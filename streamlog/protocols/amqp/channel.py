@@ -55,20 +55,20 @@ class AmqpChannel:
         self._is_deleting_queue = False
         self.is_closing = False
 
-    def try_handle_frame(self, kind: int, payload: bytes) -> bool:
+    def try_handle_frame(self, frame_type: int, payload: bytes) -> bool:
         """Handle a frame that needs no waiting, such as a publish or an ack, and return True.
 
         Return False for any other AMQP method, which the caller must pass to `handle_method`.
         """
         publisher = self._publisher
         if self.is_closing:
-            return kind != METHOD
-        if kind != publisher.expected_frame_type:
-            why = f"expected {FRAME_NAMES[publisher.expected_frame_type]}, but got {FRAME_NAMES[kind]}"
-            raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, why)
-        if kind == BODY:
+            return frame_type != METHOD
+        if frame_type != publisher.expected_frame_type:
+            error_message = f"expected {FRAME_NAMES[publisher.expected_frame_type]}, but got {FRAME_NAMES[frame_type]}"
+            raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, error_message)
+        if frame_type == BODY:
             publisher.handle_body_frame(payload)
-        elif kind == HEADER:
+        elif frame_type == HEADER:
             publisher.handle_header_frame(payload)
         elif (method := payload[:4]) == _PUBLISH_METHOD_ID:
             publisher.handle_publish_frame(payload)
@@ -102,8 +102,10 @@ class AmqpChannel:
                 answer(consumer.tag)
                 consumer.start(self._prefetch_count)
             case "basic.cancel":
-                if (known := self._consumers.pop(fields["consumer_tag"], None)) is not None:
-                    await self._messaging_channel.cancel(known)
+                if (
+                    cancelled_consumer := self._consumers.pop(fields["consumer_tag"], None)
+                ) is not None:
+                    await self._messaging_channel.cancel(cancelled_consumer)
                 answer(fields["consumer_tag"])
             case "basic.get":
                 await self._handle_basic_get(fields["queue"], auto_ack=fields["no_ack"])
@@ -187,8 +189,8 @@ class AmqpChannel:
             if commits:
                 await transaction.commit()
         except PartlyStored as error:
-            why = f"partial tx completion: {error.message}"
-            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, why) from None
+            error_message = f"partial tx completion: {error.message}"
+            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, error_message) from None
         finally:
             self._publisher.discard_unpublished()
 
@@ -238,13 +240,15 @@ class AmqpChannel:
     def deliver(
         self,
         consumer: ChannelConsumer,
-        first: int,
+        first_delivery_number: int,
         records: Sequence[Record],
         *,
         redelivered: bool,
         failures: int,
     ) -> None:
-        self._deliverer.deliver(consumer.tag, first, records, redelivered=redelivered)
+        self._deliverer.deliver(
+            consumer.tag, first_delivery_number, records, redelivered=redelivered
+        )
 
     def on_cancelled(self, consumer: ChannelConsumer) -> None:
         if (

@@ -58,23 +58,28 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
         if await stream.fill(8) and stream.buffer.startswith((AMQP_HEADER, SASL_HEADER)):
             self.create_next_protocol_connection = partial(Amqp1Connection, self._resources)
             return
-        terms = await run_handshake(stream, login)
+        negotiated_settings = await run_handshake(stream, login)
         details = {
             "protocol": "AMQP 0-9-1",
-            "name": terms.connection_name,
-            "client": terms.client_software,
+            "name": negotiated_settings.connection_name,
+            "client": negotiated_settings.client_software,
         }
-        session = await self._open_session(terms.virtual_host, details)
-        holding = ConnectionMemory(self._resources.held_bytes_by_user, login.session.user)
+        session = await self._open_session(negotiated_settings.virtual_host, details)
+        connection_memory = ConnectionMemory(self._resources.held_bytes_by_user, login.session.user)
         client = AmqpConnectionContext(
-            self._node_state, session, terms, self._output, holding, login.user
+            self._node_state,
+            session,
+            negotiated_settings,
+            self._output,
+            connection_memory,
+            login.user,
         )
         client.send_method(0, "connection.open-ok")
         self._dispatcher = AmqpFrameDispatcher(stream, client, login)
-        wanted = FRAME_START.size
-        while await self._wait_for_bytes(wanted):
+        needed_bytes = FRAME_START.size
+        while await self._wait_for_bytes(needed_bytes):
             try:
-                wanted = await self._dispatcher.handle_frames(bytes(stream.buffer))
+                needed_bytes = await self._dispatcher.handle_frames(bytes(stream.buffer))
             except HangUp:
                 # Some clients report an error if the socket ends right after `close-ok`.
                 self._should_drain_before_close = True
@@ -119,8 +124,8 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             if node_ms >= 500 * timeout_s:
                 self._output.add(_HEARTBEAT)
             if client_ms > 2_000 * timeout_s:
-                why = f"missed heartbeats from client, timeout: {timeout_s}s"
-                self.end(HangUp(why))  # Some clients reconnect only after a lost socket.
+                error_message = f"missed heartbeats from client, timeout: {timeout_s}s"
+                self.end(HangUp(error_message))  # Some clients reconnect only after a lost socket.
 
     def log_closed(self, reason: str) -> None:
         _LOG.warning(

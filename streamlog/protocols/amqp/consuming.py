@@ -39,9 +39,14 @@ class ChannelDeliverer:
         """The client has settled every delivery up to and including this delivery tag."""
 
     def deliver(
-        self, consumer_tag: str, first: int, records: Sequence[Record], *, redelivered: bool
+        self,
+        consumer_tag: str,
+        first_delivery_number: int,
+        records: Sequence[Record],
+        *,
+        redelivered: bool,
     ) -> None:
-        """Send `basic.deliver` for each record, with delivery tags that begin at `first`.
+        """Send `basic.deliver` for each record, with delivery tags that begin at `first_delivery_number`.
 
         This modifies the records: it clears their values and timestamps, so that the remaining fields
         can serve as the key of a cache of encoded properties.
@@ -49,10 +54,10 @@ class ChannelDeliverer:
         channel = self._channel_number
         frame_bytes = self._client.negotiated.frame_bytes_max
         cache = self._client.shared.delivery_cache
-        start = _DELIVER_METHOD_ID + encode_field("s", consumer_tag)
-        size = len(start) + _TAG_AND_REDELIVERED.size
+        method_prefix = _DELIVER_METHOD_ID + encode_field("s", consumer_tag)
+        size = len(method_prefix) + _TAG_AND_REDELIVERED.size
         parts = list[bytes]()
-        for tag, record in enumerate(records, first):
+        for tag, record in enumerate(records, first_delivery_number):
             body = record.value
             record.ClearField("value")
             record.ClearField("expires_at_ms")
@@ -63,7 +68,7 @@ class ChannelDeliverer:
             )
             parts += (
                 FRAME_START.pack(METHOD, channel, size + len(address)),
-                start,
+                method_prefix,
                 _TAG_AND_REDELIVERED.pack(tag, redelivered),
                 address,
                 b"\xce",
@@ -92,21 +97,21 @@ class ChannelDeliverer:
         With `multiple` it covers the earlier deliveries too, and the tag 0 means all deliveries.
         """
         outcomes = self._outcome_by_delivery_tag
-        unsettled = self._messaging_channel.unsettled
+        unsettled_deliveries = self._messaging_channel.unsettled
         if multiple and not tag:
-            tag = next(reversed(unsettled), 0)
-        elif tag not in unsettled or tag in outcomes:
+            tag = next(reversed(unsettled_deliveries), 0)
+        elif tag not in unsettled_deliveries or tag in outcomes:
             raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"unknown delivery tag {tag}")
         if not (outcomes or self.is_transactional):
             self._loop.call_soon(self.flush_outcomes)
         if not multiple:
             outcomes[tag] = outcome
             return
-        numbers: Iterable[int] = range(self._settled_through_tag + 1, tag + 1)
-        if tag - self._settled_through_tag > len(unsettled):
-            numbers = self._messaging_channel.unsettled_up_to(tag)
-        for number in numbers:
-            outcomes.setdefault(number, outcome)
+        delivery_tags: Iterable[int] = range(self._settled_through_tag + 1, tag + 1)
+        if tag - self._settled_through_tag > len(unsettled_deliveries):
+            delivery_tags = self._messaging_channel.unsettled_up_to(tag)
+        for delivery_tag in delivery_tags:
+            outcomes.setdefault(delivery_tag, outcome)
         self._settled_through_tag = max(tag, self._settled_through_tag)
 
     def flush_outcomes(self) -> None:
@@ -136,12 +141,12 @@ class ChannelDeliverer:
 
     def requeue_unsettled(self) -> None:
         """Return all unsettled deliveries to their queues."""
-        numbers = [
-            each
-            for each in self._messaging_channel.unsettled
-            if each not in self._outcome_by_delivery_tag
+        delivery_tags = [
+            tag
+            for tag in self._messaging_channel.unsettled
+            if tag not in self._outcome_by_delivery_tag
         ]
-        self._messaging_channel.settle(numbers, "returned")
+        self._messaging_channel.settle(delivery_tags, "returned")
 
 
 def _encode_routing_and_properties(record: Record) -> tuple[bytes, bytes]:

@@ -71,19 +71,29 @@ def encode_properties(envelope: Envelope) -> bytes:
     delivery of that record. So the largest headers are left out, and the header `x-omitted-headers` says
     how many.
     """
-    data = _encode_all_properties(envelope)
-    if (excess := FRAME_OVERHEAD + HEADER_START.size + len(data) - FRAME_BYTES_MAX) <= 0:
-        return data
-    kept = dict(envelope.headers or {})
-    sizes = sorted((len(encode_field("F", {name: kept[name]})) - 4, name) for name in kept)
-    excess = excess + len(encode_field("F", {OMITTED_COUNT_HEADER: 0}))
-    count = len(kept)
-    while excess > 0:
-        size, name = sizes.pop()
-        excess -= size
-        del kept[name]
+    encoded_properties = _encode_all_properties(envelope)
+    if (
+        excess_bytes := FRAME_OVERHEAD
+        + HEADER_START.size
+        + len(encoded_properties)
+        - FRAME_BYTES_MAX
+    ) <= 0:
+        return encoded_properties
+    kept_headers = dict(envelope.headers or {})
+    header_sizes = sorted(
+        (len(encode_field("F", {name: kept_headers[name]})) - 4, name) for name in kept_headers
+    )
+    excess_bytes = excess_bytes + len(encode_field("F", {OMITTED_COUNT_HEADER: 0}))
+    header_count = len(kept_headers)
+    while excess_bytes > 0:
+        size, name = header_sizes.pop()
+        excess_bytes -= size
+        del kept_headers[name]
     return _encode_all_properties(
-        replace(envelope, headers={**kept, OMITTED_COUNT_HEADER: count - len(kept)})
+        replace(
+            envelope,
+            headers={**kept_headers, OMITTED_COUNT_HEADER: header_count - len(kept_headers)},
+        )
     )
 
 
@@ -100,13 +110,16 @@ def _encode_all_properties(envelope: Envelope) -> bytes:
 
 def encode_content_frames(channel: int, properties: bytes, body: bytes, frame_bytes: int) -> bytes:
     """Return the header frame and the body frames, each of which has at most `frame_bytes`."""
-    size = len(body)
+    body_size = len(body)
     piece_bytes = frame_bytes - FRAME_OVERHEAD
-    start = _HEADER_FRAME_START.pack(HEADER, channel, 12 + len(properties), BASIC_CLASS_ID, size)
-    if 0 < size <= piece_bytes:
-        body_start = FRAME_START.pack(BODY, channel, size)
-        return b"".join((start, properties, b"\xce", body_start, body, b"\xce"))
-    pieces = (
-        encode_frame(BODY, channel, body[n : n + piece_bytes]) for n in range(0, size, piece_bytes)
+    header_start = _HEADER_FRAME_START.pack(
+        HEADER, channel, 12 + len(properties), BASIC_CLASS_ID, body_size
     )
-    return b"".join((start, properties, b"\xce", *pieces))
+    if 0 < body_size <= piece_bytes:
+        body_start = FRAME_START.pack(BODY, channel, body_size)
+        return b"".join((header_start, properties, b"\xce", body_start, body, b"\xce"))
+    pieces = (
+        encode_frame(BODY, channel, body[piece_start : piece_start + piece_bytes])
+        for piece_start in range(0, body_size, piece_bytes)
+    )
+    return b"".join((header_start, properties, b"\xce", *pieces))

@@ -67,8 +67,8 @@ class AmqpFrameDispatcher:
             self._checks_while_blocked += 1
             if self._checks_while_blocked == 3 and self.client.negotiated.supports_blocked_notify:
                 self._has_sent_blocked = True
-                why = self.client.session.flow.why_blocked()
-                self.client.send_method(0, "connection.blocked", why)
+                reason = self.client.session.flow.why_blocked()
+                self.client.send_method(0, "connection.blocked", reason)
 
     async def handle_frames(self, data: bytes) -> int:
         """Handle all complete frames in the data, and return how many bytes the next frame needs."""
@@ -77,38 +77,40 @@ class AmqpFrameDispatcher:
         unpack = FRAME_START.unpack_from
         end = len(data)
         needed_bytes = FRAME_START.size
-        at = 0
-        work = 0
+        byte_position = 0
+        work_since_yield = 0
         may_publish = False
-        while (start := at + 7) <= end:
-            kind, number, size = unpack(data, at)
-            if size > size_max or kind not in FRAME_NAMES:
-                raise _bad_frame_header_error(kind, size, size_max)
-            if (stop := start + size) >= end:
+        while (payload_start := byte_position + 7) <= end:
+            frame_type, channel_number, size = unpack(data, byte_position)
+            if size > size_max or frame_type not in FRAME_NAMES:
+                raise _bad_frame_header_error(frame_type, size, size_max)
+            if (payload_end := payload_start + size) >= end:
                 needed_bytes = size + FRAME_OVERHEAD
                 break
-            if data[stop] != FRAME_END:
+            if data[payload_end] != FRAME_END:
                 raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
-            payload = data[start:stop]
-            at = stop + 1
-            channel = channels.get(number)
+            payload = data[payload_start:payload_end]
+            byte_position = payload_end + 1
+            channel = channels.get(channel_number)
             try:
-                if not may_publish and kind in (HEADER, BODY):
+                if not may_publish and frame_type in (HEADER, BODY):
                     if not self.client.session.flow.may_publish:
                         await self._wait_until_may_publish()
                     may_publish = True
-                if channel is None or not channel.try_handle_frame(kind, payload):
-                    await self._handle_frame(kind, number, payload)
-                    work = work + 8 * WORK_PER_FRAME
+                if channel is None or not channel.try_handle_frame(frame_type, payload):
+                    await self._handle_frame(frame_type, channel_number, payload)
+                    work_since_yield = work_since_yield + 8 * WORK_PER_FRAME
                     may_publish = False
             except (AmqpError, StreamlogError) as error:
-                self._close_channel_or_raise(channel, AmqpError.from_error(error), kind, payload)
-            work += WORK_PER_FRAME if kind == BODY else WORK_PER_FRAME + size
-            if work >= WORK_PER_TURN:
+                self._close_channel_or_raise(
+                    channel, AmqpError.from_error(error), frame_type, payload
+                )
+            work_since_yield += WORK_PER_FRAME if frame_type == BODY else WORK_PER_FRAME + size
+            if work_since_yield >= WORK_PER_TURN:
                 await asyncio.sleep(0)
-                work = 0
+                work_since_yield = 0
                 may_publish = False
-        del self._stream.buffer[:at]
+        del self._stream.buffer[:byte_position]
         return needed_bytes
 
     def _close_channel_or_raise(
@@ -172,7 +174,7 @@ class AmqpFrameDispatcher:
         await update_secret(self._login, arguments["new_secret"])
         self.client.send_method(0, "connection.update-secret-ok")
 
-    def _open_channel(self, number: int, method: str) -> None:
+    def _open_channel(self, channel_number: int, method: str) -> None:
         if method == "channel.close-ok":  # Both sides have closed the channel at the same time.
             return
         shares = self.client.shared.channel_counts
@@ -181,16 +183,19 @@ class AmqpFrameDispatcher:
             raise AmqpError(
                 AmqpReplyCode.CHANNEL_ERROR, f"expected 'channel.open', but got {method}"
             )
-        if number > (highest := self.client.negotiated.channels_max):
+        if channel_number > (channels_max := self.client.negotiated.channels_max):
             raise AmqpError(
-                AmqpReplyCode.NOT_ALLOWED, f"channel {number} is above channel_max ({highest})"
+                AmqpReplyCode.NOT_ALLOWED,
+                f"channel {channel_number} is above channel_max ({channels_max})",
             )
         if not shares.may_take(user):
-            why = f"the node has reached its limit of {shares.limit:,} channels"
-            raise AmqpError(AmqpReplyCode.NOT_ALLOWED, why + shares.describe_user_share(user))
-        self._channels[number] = AmqpChannel(number, self.client)
+            error_message = f"the node has reached its limit of {shares.limit:,} channels"
+            raise AmqpError(
+                AmqpReplyCode.NOT_ALLOWED, error_message + shares.describe_user_share(user)
+            )
+        self._channels[channel_number] = AmqpChannel(channel_number, self.client)
         shares.take(user)
-        self.client.send_method(number, "channel.open-ok")
+        self.client.send_method(channel_number, "channel.open-ok")
 
     def _remove_channel(self, number: int) -> None:
         self.client.shared.channel_counts.release(self._login.session.user)

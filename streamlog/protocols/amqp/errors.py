@@ -75,13 +75,13 @@ class AmqpError(MessagingProtocolError):
         if code := _CODE_BY_ERROR_TYPE.get(type(error)):
             return cls(code, error.message)
         info = error.reason.info
-        other = (
+        fallback_code = (
             AmqpReplyCode.CONNECTION_FORCED
             if info.retriable or info.indefinite
             else AmqpReplyCode.PRECONDITION_FAILED
         )
         return cls(
-            _CODE_BY_REASON.get(error.reason) or _CODE_BY_STATUS.get(info.code, other),
+            _CODE_BY_REASON.get(error.reason) or _CODE_BY_STATUS.get(info.code, fallback_code),
             error.message,
         )
 

@@ -74,27 +74,27 @@ class AmqpFieldReader:
         """
         table: Table = {}
         data = self._data
-        at = self._position
+        byte_position = self._position
         end = len(self._data)
-        while at < end:
-            if (letter_at := at + 1 + data[at]) >= end:
+        while byte_position < end:
+            if (type_position := byte_position + 1 + data[byte_position]) >= end:
                 raise _field_too_long_error()
-            name = data[at + 1 : letter_at].decode("utf-8", _KEEP_INVALID_UTF8)
+            name = data[byte_position + 1 : type_position].decode("utf-8", _KEEP_INVALID_UTF8)
             value: Value
-            if (letter := data[letter_at]) == _TEXT_LETTER:
-                start = letter_at + 5
-                if (at := start + int.from_bytes(data[letter_at + 1 : start])) > end:
+            if (type_letter := data[type_position]) == _TEXT_LETTER:
+                start = type_position + 5
+                if (byte_position := start + int.from_bytes(data[type_position + 1 : start])) > end:
                     raise _field_too_long_error()
-                value = data[start:at].decode("utf-8", _KEEP_INVALID_UTF8)
-            elif letter == _NULL_LETTER:
+                value = data[start:byte_position].decode("utf-8", _KEEP_INVALID_UTF8)
+            elif type_letter == _NULL_LETTER:
                 value = None
-                at = letter_at + 1
+                byte_position = type_position + 1
             else:
-                self._position = letter_at
+                self._position = type_position
                 value = self._read_value()
-                at = self._position
+                byte_position = self._position
             table.setdefault(name, value)
-        self._position = at
+        self._position = byte_position
         return table
 
     def read_array(self) -> list[Value]:
@@ -106,9 +106,10 @@ class AmqpFieldReader:
 
     def check_no_bytes_left(self) -> None:
         """Raise AmqpError if any bytes remain after the last field."""
-        if left := len(self._data) - self._position:
+        if leftover_bytes := len(self._data) - self._position:
             raise AmqpError(
-                AmqpReplyCode.FRAME_ERROR, f"a frame has {left} bytes after its last field"
+                AmqpReplyCode.FRAME_ERROR,
+                f"a frame has {leftover_bytes} bytes after its last field",
             )
 
     def _read_value(self) -> Value:
@@ -163,9 +164,9 @@ def encode_field(kind: str, value: Any) -> bytes:
         return b"%c%b" % (len(data), data)
     if kind == "F":
         parts: list[bytes] = []
-        for name, each in value.items():
+        for name, member in value.items():
             data = name.encode("utf-8", _KEEP_INVALID_UTF8)[:255]
-            parts += len(data).to_bytes(), data, b"V" if each is None else _encode_value(each)
+            parts += len(data).to_bytes(), data, b"V" if member is None else _encode_value(member)
         return _with_size_prefix(b"".join(parts))
     return _with_size_prefix(value) if kind == "S" else int.to_bytes(value, _INTEGER_WIDTHS[kind])
 

@@ -79,28 +79,34 @@ async def run_handshake(stream: ByteStream, login: MessagingLogin) -> Negotiated
     await _wait_for_bytes_or_hang_up(stream, len(PROTOCOL_HEADER))
     if not stream.buffer.startswith(PROTOCOL_HEADER):
         stream.write(PROTOCOL_HEADER)
-        other = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
-        raise HangUp(f"the client speaks {other}, and this listener speaks AMQP 0-9-1 and 1.0")
+        other_protocol = _OTHER_PROTOCOLS.get(bytes(stream.buffer[:2]), "another protocol")
+        raise HangUp(
+            f"the client speaks {other_protocol}, and this listener speaks AMQP 0-9-1 and 1.0"
+        )
     del stream.buffer[: len(PROTOCOL_HEADER)]
     mechanisms = " ".join(offered_mechanisms(stream.call)).encode()
     stream.write(
         encode_method_frame(0, "connection.start", 0, 9, _SERVER_PROPERTIES, mechanisms, b"en_US")
     )
-    start = await _read_expected_method(stream, "connection.start-ok")
-    await log_in(login, stream.call, start["mechanism"], start["response"])
+    start_ok = await _read_expected_method(stream, "connection.start-ok")
+    await log_in(login, stream.call, start_ok["mechanism"], start_ok["response"])
     stream.write(
         encode_method_frame(0, "connection.tune", CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S)
     )
-    tune = await _read_expected_method(stream, "connection.tune-ok")
-    client = start["client_properties"]
-    capabilities = found if isinstance(found := client.get("capabilities"), dict) else {}
+    tune_ok = await _read_expected_method(stream, "connection.tune-ok")
+    client_properties = start_ok["client_properties"]
+    capabilities = (
+        raw_capabilities
+        if isinstance(raw_capabilities := client_properties.get("capabilities"), dict)
+        else {}
+    )
     return NegotiatedSettings(
-        _negotiated_limit(tune, "channel_max", 1, CHANNELS_MAX),
-        _negotiated_limit(tune, "frame_max", FRAME_BYTES_MIN, FRAME_BYTES_MAX),
-        tune["heartbeat"],
+        _negotiated_limit(tune_ok, "channel_max", 1, CHANNELS_MAX),
+        _negotiated_limit(tune_ok, "frame_max", FRAME_BYTES_MIN, FRAME_BYTES_MAX),
+        tune_ok["heartbeat"],
         (await _read_expected_method(stream, "connection.open"))["virtual_host"],
-        _client_property_text(client, "connection_name"),
-        f"{_client_property_text(client, 'product')} {_client_property_text(client, 'version')}".strip(),
+        _client_property_text(client_properties, "connection_name"),
+        f"{_client_property_text(client_properties, 'product')} {_client_property_text(client_properties, 'version')}".strip(),
         capabilities.get("consumer_cancel_notify") is True,
         capabilities.get("connection.blocked") is True,
     )
@@ -111,40 +117,42 @@ def _client_property_text(client: Table, key: str) -> str:
     return name[:200].encode(errors="replace").decode() if isinstance(name, str) else ""
 
 
-def _negotiated_limit(tune: dict[str, int], name: str, low: int, high: int) -> int:
+def _negotiated_limit(tune: dict[str, int], name: str, minimum: int, maximum: int) -> int:
     """Return the value that the client chose for a limit in `connection.tune-ok`.
 
-    The value 0 stands for `high`. Raises AmqpError if the value is not between `low` and `high`.
+    The value 0 stands for `maximum`. Raises AmqpError if the value is not between `minimum` and `maximum`.
     """
-    if not low <= (value := tune[name] or high) <= high:
+    if not minimum <= (value := tune[name] or maximum) <= maximum:
         raise AmqpError(
-            AmqpReplyCode.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}"
+            AmqpReplyCode.NOT_ALLOWED, f"{name} is {value}, and must be from {minimum} to {maximum}"
         )
     return value
 
 
-async def _read_expected_method(stream: ByteStream, expected: str) -> dict[str, Any]:
+async def _read_expected_method(stream: ByteStream, expected_method: str) -> dict[str, Any]:
     buffer = stream.buffer
-    kind = HEARTBEAT
-    while kind == HEARTBEAT:
+    frame_type = HEARTBEAT
+    while frame_type == HEARTBEAT:
         await _wait_for_bytes_or_hang_up(stream, FRAME_START.size)
-        kind, channel, size = FRAME_START.unpack_from(buffer)
+        frame_type, channel, size = FRAME_START.unpack_from(buffer)
         if stream.received_bytes - len(buffer) + size > HANDSHAKE_BYTES_MAX:
-            why = f"the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes"
-            raise AmqpError(AmqpReplyCode.FRAME_ERROR, why)
-        await _wait_for_bytes_or_hang_up(stream, stop := size + FRAME_OVERHEAD)
-        if buffer[stop - 1] != FRAME_END:
+            error_message = f"the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes"
+            raise AmqpError(AmqpReplyCode.FRAME_ERROR, error_message)
+        await _wait_for_bytes_or_hang_up(stream, frame_size := size + FRAME_OVERHEAD)
+        if buffer[frame_size - 1] != FRAME_END:
             raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
-        payload = bytes(buffer[FRAME_START.size : stop - 1])
-        del buffer[:stop]
-    if kind != METHOD or channel:
-        raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, f"expected {expected} on channel 0")
+        payload = bytes(buffer[FRAME_START.size : frame_size - 1])
+        del buffer[:frame_size]
+    if frame_type != METHOD or channel:
+        raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, f"expected {expected_method} on channel 0")
     name, arguments = decode_method(payload)
     if name == "connection.close":
         stream.write(encode_method_frame(0, "connection.close-ok"))
         raise HangUp
-    if name != expected:
-        raise AmqpError(AmqpReplyCode.COMMAND_INVALID, f"expected {expected}, but got {name}")
+    if name != expected_method:
+        raise AmqpError(
+            AmqpReplyCode.COMMAND_INVALID, f"expected {expected_method}, but got {name}"
+        )
     return arguments
 
 

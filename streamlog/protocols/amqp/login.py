@@ -32,9 +32,9 @@ async def log_in(
     login: MessagingLogin, call: IncomingCall, mechanism: str, response: bytes
 ) -> None:
     """Log in with the arguments of `connection.start-ok`. A refusal is raised as AmqpError."""
-    if mechanism not in (offered := offered_mechanisms(call)):
-        why = f"the mechanism {mechanism[:20]!r} is none of {', '.join(offered)}"
-        raise AmqpError(AmqpReplyCode.ACCESS_REFUSED, why)
+    if mechanism not in (mechanisms := offered_mechanisms(call)):
+        error_message = f"the mechanism {mechanism[:20]!r} is none of {', '.join(mechanisms)}"
+        raise AmqpError(AmqpReplyCode.ACCESS_REFUSED, error_message)
     with _raise_login_failure_as(AmqpReplyCode.ACCESS_REFUSED):
         if mechanism == "EXTERNAL":
             await login.log_in(call.principal.name, None)

@@ -79,19 +79,21 @@ class AmqpChannelPublisher:
             raise AmqpError(
                 AmqpReplyCode.FRAME_ERROR, f"a content header has only {len(payload)} bytes"
             )
-        class_id, size = HEADER_START.unpack_from(payload)
+        class_id, body_size = HEADER_START.unpack_from(payload)
         if class_id != BASIC_CLASS_ID:
-            why = f"expected a content header of class {BASIC_CLASS_ID}, but got one of class {class_id}"
-            raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, why)
-        if size > BODY_BYTES_MAX:
-            why = f"message size {size} is larger than the limit of {BODY_BYTES_MAX} bytes"
-            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, why)
+            error_message = f"expected a content header of class {BASIC_CLASS_ID}, but got one of class {class_id}"
+            raise AmqpError(AmqpReplyCode.UNEXPECTED_FRAME, error_message)
+        if body_size > BODY_BYTES_MAX:
+            error_message = (
+                f"message size {body_size} is larger than the limit of {BODY_BYTES_MAX} bytes"
+            )
+            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, error_message)
         if len(payload) > SMALL_HEADER_BYTES:
             self._reserve_memory(len(payload))
         self._properties = payload[HEADER_START.size :]
-        self._body_size = size
+        self._body_size = body_size
         self.expected_frame_type = BODY
-        if not size:
+        if not body_size:
             self.handle_body_frame(b"")
 
     def handle_body_frame(self, payload: bytes) -> None:
@@ -102,8 +104,10 @@ class AmqpChannelPublisher:
             if len(self._body) < self._body_size:
                 return
             if len(self._body) > self._body_size:
-                why = f"a body has {len(self._body)} bytes, but its header said {self._body_size}"
-                raise AmqpError(AmqpReplyCode.FRAME_ERROR, why)
+                error_message = (
+                    f"a body has {len(self._body)} bytes, but its header said {self._body_size}"
+                )
+                raise AmqpError(AmqpReplyCode.FRAME_ERROR, error_message)
             payload = bytes(self._body)
         properties = self._properties
         self.expected_frame_type = METHOD
@@ -112,9 +116,9 @@ class AmqpChannelPublisher:
         if self.transaction is None:
             self._publish(self._target, properties, payload)
         else:
-            returned = self._return_unroutable_message if self._target.mandatory else None
+            on_unroutable = self._return_unroutable_message if self._target.mandatory else None
             self.transaction.add_message(
-                self._decode_and_check_envelope(self._target, properties), payload, returned
+                self._decode_and_check_envelope(self._target, properties), payload, on_unroutable
             )
 
     def _reserve_memory(self, size: int) -> None:
@@ -139,9 +143,11 @@ class AmqpChannelPublisher:
                 (target, properties), envelope, len(properties)
             )
         user = self._client.user
-        if (claimed := envelope.properties.get("user_id", user)) != user:
-            why = f"user_id property set to {claimed!r} but authenticated user was {user!r}"
-            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, why)
+        if (claimed_user := envelope.properties.get("user_id", user)) != user:
+            error_message = (
+                f"user_id property set to {claimed_user!r} but authenticated user was {user!r}"
+            )
+            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, error_message)
         return envelope
 
     def _publish(self, target: PublishTarget, properties: bytes, body: bytes) -> None:

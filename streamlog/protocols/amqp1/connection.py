@@ -105,8 +105,8 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             raise HangUp
         if (session := self._sessions.get(channel)) is None:
             if frame.kind != "begin":
-                why = f"{frame.kind} came on channel {channel}, which has no session"
-                raise Amqp1Error(Amqp1Condition.ILLEGAL_STATE, why)
+                error_message = f"{frame.kind} came on channel {channel}, which has no session"
+                raise Amqp1Error(Amqp1Condition.ILLEGAL_STATE, error_message)
             if channel >= SESSIONS_MAX:
                 raise limit_exceeded_error(
                     SESSIONS_MAX, "sessions, with channels below that number"
@@ -126,11 +126,11 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         return AmqpSession(client, self._transactions, channel, frame)
 
     async def _end_sessions(self, channels: list[int], frame: Composite) -> None:
-        for each in channels:
-            await self._sessions[each].wait_for_dispositions()
+        for channel in channels:
+            await self._sessions[channel].wait_for_dispositions()
         outcome = outcome_for_unsettled_on_close(frame)
         for link in [
-            link for each in channels for link in self._sessions.pop(each).release(outcome)
+            link for channel in channels for link in self._sessions.pop(channel).release(outcome)
         ]:
             await link.finish_detach(is_closed=False)
 
@@ -142,8 +142,8 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             <= (size := int.from_bytes(buffer[:4]) if len(buffer) >= 8 else 8)
             <= FRAME_BYTES_MAX
         ):
-            why = f"a frame has {size:,} bytes, but must have 8 to {FRAME_BYTES_MAX:,}"
-            raise Amqp1Error(Amqp1Condition.FRAMING_ERROR, why)
+            error_message = f"a frame has {size:,} bytes, but must have 8 to {FRAME_BYTES_MAX:,}"
+            raise Amqp1Error(Amqp1Condition.FRAMING_ERROR, error_message)
         return size
 
     async def _wait_for_bytes_or_hang_up(self, size: int) -> None:
@@ -200,15 +200,17 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         return frame
 
     async def _log_in(self) -> None:
-        offered = list(self._mechanisms)
+        offered_mechanisms = list(self._mechanisms)
         if has_credentials(self.call):
-            offered.insert(0, "EXTERNAL")
-        self._send_frame("sasl-mechanisms", mechanisms=offered)
+            offered_mechanisms.insert(0, "EXTERNAL")
+        self._send_frame("sasl-mechanisms", mechanisms=offered_mechanisms)
         if (
             mechanism := (frame := await self._read_expected_frame("sasl-init")).mechanism
-        ) not in offered:
-            why = f"the mechanism {mechanism!a:.40} is none of {', '.join(offered)}"
-            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+        ) not in offered_mechanisms:
+            error_message = (
+                f"the mechanism {mechanism!a:.40} is none of {', '.join(offered_mechanisms)}"
+            )
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, error_message)
         if mechanism == "EXTERNAL":
             await self._login.log_in(self.call.principal.name, None)
             return
@@ -222,13 +224,15 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
 
     async def _handle_open(self, frame: Composite) -> Amqp1ConnectionContext:
         check_name("container-id", frame.container_id)
-        for field, least in (
+        for field, minimum in (
             ("max_frame_size", FRAME_BYTES_MIN),
             ("idle_time_out", SWEEP_INTERVAL_MS),
         ):
-            if (value := getattr(frame, field) or least) < least:
-                why = f"{field.replace('_', '-')} is {value}, but must be at least {least}"
-                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why)
+            if (value := getattr(frame, field) or minimum) < minimum:
+                error_message = (
+                    f"{field.replace('_', '-')} is {value}, but must be at least {minimum}"
+                )
+                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, error_message)
         client = Amqp1ConnectionContext(
             self._output,
             ConnectionMemory(self._resources.held_bytes_by_user, self._login.session.user),
@@ -263,8 +267,10 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             except StreamlogError as error:
                 if error.reason is not Reason.QUEUE_LOCKED:
                     raise
-                why = f"another connection has the client id {frame.container_id!a}"
-                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why, "container-id") from None
+                error_message = f"another connection has the client id {frame.container_id!a}"
+                raise Amqp1Error(
+                    Amqp1Condition.INVALID_FIELD, error_message, "container-id"
+                ) from None
 
     async def _open_vhost_session(self, frame: Composite) -> MessagingSession:
         details = connection_details("AMQP 1.0", frame)
@@ -281,7 +287,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             channel_max=SESSIONS_MAX - 1,
             idle_time_out=self._idle_timeout_ms // 2,
             offered=self._capabilities or None,
-            properties={Symbol(name): each for name, each in properties.items()},
+            properties={Symbol(name): value for name, value in properties.items()},
         )
 
     # Closing the connection.

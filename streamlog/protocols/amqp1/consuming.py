@@ -129,17 +129,19 @@ class ConsumerLink(Amqp1Link):
         return {"source": source}
 
     def _parse_filters(self, source: Composite) -> SubscriptionOptions:
-        interest = SubscriptionOptions()
-        for name, each in (source.filter or {}).items():
-            match each:
+        options = SubscriptionOptions()
+        for name, source_filter in (source.filter or {}).items():
+            match source_filter:
                 case DescribedValue(descriptor, str(text)) if descriptor in _SELECTOR_FILTER:
-                    interest = interest._replace(selector=str(text))
+                    options = options._replace(selector=str(text))
                 case DescribedValue(descriptor, _) if descriptor in _NO_LOCAL_FILTER:
-                    interest = interest._replace(not_from=self.client.container_id)
+                    options = options._replace(not_from=self.client.container_id)
                 case _:
-                    why = f"the filter {name!a:.60} is not supported; use a selector or no-local"
-                    raise unsupported_error(why)
-        return interest
+                    error_message = (
+                        f"the filter {name!a:.60} is not supported; use a selector or no-local"
+                    )
+                    raise unsupported_error(error_message)
+        return options
 
     def _with_subscription_name(
         self, interest: SubscriptionOptions, link_name: str, source: Composite
@@ -159,15 +161,15 @@ class ConsumerLink(Amqp1Link):
 
     async def _find_durable_subscription(self, attach: Composite) -> DescribedValue:
         """Find the durable subscription that a client wants to delete."""
-        wanted = Composite(durable=True, capabilities=attach.desired)
-        interest = self._with_subscription_name(SubscriptionOptions(), attach.name, wanted)
-        if (found := await self.client.endpoints.describe_subscription(interest)) is None:
-            why = f"there is no durable subscription named {interest.name!a}"
-            raise Amqp1Error(Amqp1Condition.NOT_FOUND, why)
-        self._subscription_options = interest
+        durable_source = Composite(durable=True, capabilities=attach.desired)
+        options = self._with_subscription_name(SubscriptionOptions(), attach.name, durable_source)
+        if (subscription := await self.client.endpoints.describe_subscription(options)) is None:
+            error_message = f"there is no durable subscription named {options.name!a}"
+            raise Amqp1Error(Amqp1Condition.NOT_FOUND, error_message)
+        self._subscription_options = options
         self._is_attached_to_unsubscribe = True
-        bound_to, _ = found
-        address = f"/exchanges/{quote(bound_to.exchange, safe='')}/{quote(bound_to.key, safe='')}"
+        bound_address, _ = subscription
+        address = f"/exchanges/{quote(bound_address.exchange, safe='')}/{quote(bound_address.key, safe='')}"
         return build_composite("source", address=address, durable=2, expiry_policy="never")
 
     async def handle_flow(self, frame: Composite) -> None:
@@ -202,11 +204,13 @@ class ConsumerLink(Amqp1Link):
 
     def _requeue_unsent(self, keep_count: int) -> None:
         """Return the newest unsent messages to their queue, so that at most `keep_count` remain."""
-        returned = [
+        returned_messages = [
             self._unsent_messages.pop() for _ in range(len(self._unsent_messages) - keep_count)
         ]
-        self._add_unsent_bytes(-sum(size for _, _, _, size in returned))
-        self._settle_in_messaging_core([number for number, _, _, _ in reversed(returned)], "unseen")
+        self._add_unsent_bytes(-sum(size for _, _, _, size in returned_messages))
+        self._settle_in_messaging_core(
+            [number for number, _, _, _ in reversed(returned_messages)], "unseen"
+        )
 
     def _add_unsent_bytes(self, size: int) -> None:
         self._unsent_bytes += size
@@ -217,28 +221,32 @@ class ConsumerLink(Amqp1Link):
     def take_next_message(self, delivery_id: int) -> bytes | None:
         if not self._unsent_messages:
             return None
-        number, record, failures, size = self._unsent_messages[0]
-        data, expires_at_ms = self._encode_message(number, record, failures)
-        if self._message_bytes_max and len(data) > self._message_bytes_max:
-            why = f"a message has {len(data)} bytes, and your max-message-size is {self._message_bytes_max}"
-            self.on_failed(Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why))
+        delivery_number, record, failure_count, size = self._unsent_messages[0]
+        encoded_message, expires_at_ms = self._encode_message(
+            delivery_number, record, failure_count
+        )
+        if self._message_bytes_max and len(encoded_message) > self._message_bytes_max:
+            error_message = f"a message has {len(encoded_message)} bytes, and your max-message-size is {self._message_bytes_max}"
+            self.on_failed(Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, error_message))
             return None
         self._unsent_messages.popleft()
         self._add_unsent_bytes(-size)
         if expires_at_ms and expiration_ms(record) == 0 and self._consumer:
             # It expired before it reached the queue, which passes it to a waiting consumer anyway.
-            self._settle_in_messaging_core([number], "rejected")
-            replacements = 0 if self._is_draining else 1
-            self._consumer.grant_credit(self._consumer.remaining_credit + replacements)
+            self._settle_in_messaging_core([delivery_number], "rejected")
+            replacement_credit = 0 if self._is_draining else 1
+            self._consumer.grant_credit(self._consumer.remaining_credit + replacement_credit)
             self.window.schedule_sender(self)
             self._resume_if_all_sent()
             return None
         self._delivery_count += 1
         self._credit = self._credit - 1
-        self._last_delivery_number = number
+        self._last_delivery_number = delivery_number
         if not self.is_presettled:
-            self.track_unsettled(UnsettledDelivery(self, delivery_id, number, expires_at_ms))
-        return data
+            self.track_unsettled(
+                UnsettledDelivery(self, delivery_id, delivery_number, expires_at_ms)
+            )
+        return encoded_message
 
     def _encode_message(
         self, number: int, record: Record, failures: int
@@ -267,8 +275,8 @@ class ConsumerLink(Amqp1Link):
         undeliverable is not requeued, because the queue would send it straight back. The link keeps that
         message until the link ends, unless the message has expired or can be dead-lettered.
         """
-        for each in deliveries:
-            self._delivery_id_by_number.pop(each.number, None)
+        for delivery in deliveries:
+            self._delivery_id_by_number.pop(delivery.number, None)
         consumer = self._consumer
         if (
             outcome == "unseen"
@@ -279,11 +287,15 @@ class ConsumerLink(Amqp1Link):
         if (outcome := outcome or self._default_outcome) == "undeliverable":
             if not self._has_dead_letter_exchange:
                 now_ms = self.client.session.core.clock.wall_ms()
-                count = len(deliveries)
-                deliveries = [e for e in deliveries if 0 < (e.expires_at_ms or 0) <= now_ms]
-                self._undeliverable_count += count - len(deliveries)
+                delivery_count = len(deliveries)
+                deliveries = [
+                    delivery
+                    for delivery in deliveries
+                    if 0 < (delivery.expires_at_ms or 0) <= now_ms
+                ]
+                self._undeliverable_count += delivery_count - len(deliveries)
             outcome = "rejected"
-        self._settle_in_messaging_core([each.number for each in deliveries], outcome)
+        self._settle_in_messaging_core([delivery.number for delivery in deliveries], outcome)
         if self._undeliverable_count > UNDELIVERABLE_MAX:
             self.on_failed(
                 limit_exceeded_error(UNDELIVERABLE_MAX, "undeliverable messages for a link")
@@ -302,9 +314,9 @@ class ConsumerLink(Amqp1Link):
             self.channel.remove_consumer(consumer)
         self._settle_in_messaging_core(
             [
-                n
-                for n, each in self._delivery_id_by_number.items()
-                if self.unsettled.pop(each, None)
+                delivery_number
+                for delivery_number, delivery_id in self._delivery_id_by_number.items()
+                if self.unsettled.pop(delivery_id, None)
             ],
             outcome,
         )
@@ -328,23 +340,23 @@ class ConsumerLink(Amqp1Link):
                 if error.reason is not Reason.DECLARATION_CONFLICT:
                     raise
                 if self._is_attached_to_unsubscribe:
-                    why = (
+                    error_message = (
                         f"the subscription {self._subscription_options.name!a} still has a consumer"
                     )
-                    raise Amqp1Error(Amqp1Condition.RESOURCE_LOCKED, why) from None
+                    raise Amqp1Error(Amqp1Condition.RESOURCE_LOCKED, error_message) from None
 
     # The core calls these methods, and `on_failed`.
 
     def deliver(
         self,
         consumer: ChannelConsumer,
-        first: int,
+        first_delivery_number: int,
         records: Sequence[Record],
         *,
         redelivered: bool,
         failures: int,
     ) -> None:
-        for number, record in enumerate(records, first):
+        for number, record in enumerate(records, first_delivery_number):
             self._add_unsent_bytes(size := WORK_PER_FRAME + record.ByteSize())
             self._unsent_messages.append((number, record, failures, size))
         consumer.set_paused(is_paused=self._unsent_bytes >= WAITING_BYTES_MAX)

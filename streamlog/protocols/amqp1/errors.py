@@ -77,11 +77,12 @@ class Amqp1Error(MessagingProtocolError):
             return cls(error.code, str(error), error.field)
         info = error.reason.info
         is_temporary = info.retriable or info.indefinite
-        other = (
+        fallback_condition = (
             Amqp1Condition.CONNECTION_FORCED if is_temporary else Amqp1Condition.PRECONDITION_FAILED
         )
         return cls(
-            _CONDITION_BY_REASON.get(error.reason) or _CONDITION_BY_STATUS.get(info.code, other),
+            _CONDITION_BY_REASON.get(error.reason)
+            or _CONDITION_BY_STATUS.get(info.code, fallback_condition),
             error.message,
         )
 
@@ -89,14 +90,14 @@ class Amqp1Error(MessagingProtocolError):
 REFUSAL_ERRORS: Final = (Amqp1Error, StreamlogError)
 
 
-def malformed_error(why: str) -> Amqp1Error:
+def malformed_error(error_message: str) -> Amqp1Error:
     """Return the error for bytes that cannot be decoded."""
-    return Amqp1Error(Amqp1Condition.DECODE_ERROR, why)
+    return Amqp1Error(Amqp1Condition.DECODE_ERROR, error_message)
 
 
-def unsupported_error(why: str) -> Amqp1Error:
+def unsupported_error(error_message: str) -> Amqp1Error:
     """Return the `amqp:not-implemented` error, for an AMQP feature that streamlog does not support."""
-    return Amqp1Error(Amqp1Condition.NOT_IMPLEMENTED, why)
+    return Amqp1Error(Amqp1Condition.NOT_IMPLEMENTED, error_message)
 
 
 def limit_exceeded_error(limit: int, things: str) -> Amqp1Error:

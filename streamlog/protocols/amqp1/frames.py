@@ -103,13 +103,13 @@ class _CompositeLayout:
     """The descriptor code, name and fields of one composite type, parsed from `_COMPOSITES`."""
 
     def __init__(self, code: int, text: str) -> None:
-        self.code, (self.kind, *words) = code, text.split()
-        forms = dict(each.split(":") for each in words)
-        self.fields = [(name, _TYPE_BY_LETTER[form[0]]) for name, form in forms.items()]
-        self.mandatory_fields = [name for name, form in forms.items() if "!" in form]
-        absent = {name: () if form == "Y" else None for name, form in forms.items()}
+        self.code, (self.kind, *field_specs) = code, text.split()
+        forms_by_name = dict(field_spec.split(":") for field_spec in field_specs)
+        self.fields = [(name, _TYPE_BY_LETTER[form[0]]) for name, form in forms_by_name.items()]
+        self.mandatory_fields = [name for name, form in forms_by_name.items() if "!" in form]
+        default_values = {name: () if form == "Y" else None for name, form in forms_by_name.items()}
         self.composite_class: type[Composite] = type(
-            self.kind, (Composite,), {**absent, "kind": self.kind}
+            self.kind, (Composite,), {**default_values, "kind": self.kind}
         )
 
 
@@ -127,22 +127,26 @@ def parse_composite(value: Any) -> Composite:
     layout = _LAYOUT_BY_DESCRIPTOR.get(value.descriptor) if is_described else None
     if layout is None or type(value.value) is not list:
         raise malformed_error(f"{value!a:.80} is not a composite of a known type")
-    found = vars(composite := layout.composite_class())
-    for (name, kind), each in zip(layout.fields, value.value, strict=False):
-        if each is None:
+    values_by_name = vars(composite := layout.composite_class())
+    for (name, field_type), field_value in zip(layout.fields, value.value, strict=False):
+        if field_value is None:
             continue
-        if kind is Array:
-            found[name] = each.elements if type(each) is Array else [each]
-            is_valid = all(isinstance(one, str) for one in found[name])
+        if field_type is Array:
+            values_by_name[name] = (
+                field_value.elements if type(field_value) is Array else [field_value]
+            )
+            is_valid = all(isinstance(element, str) for element in values_by_name[name])
         else:
-            found[name] = parse_composite(each) if kind is DescribedValue else each
-            is_valid = isinstance(each, kind)
+            values_by_name[name] = (
+                parse_composite(field_value) if field_type is DescribedValue else field_value
+            )
+            is_valid = isinstance(field_value, field_type)
         if not is_valid:
             raise malformed_error(
-                f"{name} of {layout.kind} is {each!a:.60}, which is no {kind.__name__}"
+                f"{name} of {layout.kind} is {field_value!a:.60}, which is no {field_type.__name__}"
             )
     for name in layout.mandatory_fields:
-        if name not in found:
+        if name not in values_by_name:
             raise malformed_error(f"{layout.kind} lacks the mandatory field {name}")
     return composite
 

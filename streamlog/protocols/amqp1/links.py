@@ -64,19 +64,19 @@ class Amqp1Link(ABC):
 
         If the link is refused, the answer omits the node's source or target, and the error is raised.
         """
-        echoed = "name", "handle", "snd_settle_mode", "rcv_settle_mode"
+        echoed_fields = "name", "handle", "snd_settle_mode", "rcv_settle_mode"
         client_terminus = "target" if frame.is_receiver else "source"
-        answer = {name: getattr(frame, name) for name in (*echoed, client_terminus)}
-        answer["initial_delivery_count"] = 0 if frame.is_receiver else None
+        reply_fields = {name: getattr(frame, name) for name in (*echoed_fields, client_terminus)}
+        reply_fields["initial_delivery_count"] = 0 if frame.is_receiver else None
         try:
             if frame.unsettled or frame.incomplete_unsettled:
                 raise unsupported_error(_NO_RECOVERY_MESSAGE)
-            answer |= await self._open_source_or_target(frame)
+            reply_fields |= await self._open_source_or_target(frame)
         except REFUSAL_ERRORS as error:
             if Amqp1Error.from_error(error).code is not Amqp1Condition.CONNECTION_FORCED:
-                self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
+                self.window.send_frame("attach", is_receiver=not frame.is_receiver, **reply_fields)
             raise
-        self.window.send_frame("attach", is_receiver=not frame.is_receiver, **answer)
+        self.window.send_frame("attach", is_receiver=not frame.is_receiver, **reply_fields)
 
     @abstractmethod
     async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
@@ -120,8 +120,10 @@ class Amqp1Link(ABC):
         """Send the client a `detach` frame for this link, with the error that ended the link, if any."""
         if error:
             self.client.count_refusal(error.code.name)
-        why = build_error_composite(error) if error else None
-        self.window.send_frame("detach", handle=self.handle, closed=is_closed, error=why)
+        error_composite = build_error_composite(error) if error else None
+        self.window.send_frame(
+            "detach", handle=self.handle, closed=is_closed, error=error_composite
+        )
 
     def _update_credit(self, flow: Composite) -> None:
         if flow.link_credit is not None:
@@ -177,16 +179,19 @@ class IncomingLink(Amqp1Link):
         """Handle a `transfer` frame, which carries a whole message or one part of a message."""
         if frame.resume:
             raise unsupported_error(_NO_RECOVERY_MESSAGE)
-        if (first := self._first_transfer or frame).delivery_id is None:
+        if (first_transfer := self._first_transfer or frame).delivery_id is None:
             raise malformed_error("the first transfer of a message lacks its delivery-id")
-        if frame.delivery_id not in (None, first.delivery_id):
+        if frame.delivery_id not in (None, first_transfer.delivery_id):
             raise malformed_error(
                 f"delivery {frame.delivery_id} began before the previous one ended"
             )
-        if first is not frame or frame.more:
+        if first_transfer is not frame or frame.more:
             self._buffer_message_part(payload)
-            first.settled, first.state = first.settled or frame.settled, first.state or frame.state
-            self._first_transfer = _without_large_fields(first)
+            first_transfer.settled, first_transfer.state = (
+                first_transfer.settled or frame.settled,
+                first_transfer.state or frame.state,
+            )
+            self._first_transfer = _without_large_fields(first_transfer)
             if frame.more and not frame.aborted:
                 return
             payload = bytes(self._pieces)
@@ -199,25 +204,25 @@ class IncomingLink(Amqp1Link):
         refusal = self._rejection_error
         self._rejection_error = None
         if refusal and not frame.aborted:
-            self._refuse_transfer(first, refusal)
+            self._refuse_transfer(first_transfer, refusal)
         elif not frame.aborted:
             try:
-                await self._handle_message(first, payload)
+                await self._handle_message(first_transfer, payload)
             except REFUSAL_ERRORS as error:
-                self._refuse_transfer(first, Amqp1Error.from_error(error))
+                self._refuse_transfer(first_transfer, Amqp1Error.from_error(error))
 
-    def _buffer_message_part(self, piece: bytes) -> None:
+    def _buffer_message_part(self, message_part: bytes) -> None:
         """Buffer a piece of a message. If the message is too large, refuse it and drop its pieces."""
         if self._rejection_error:
             return
         try:
-            self.client.held_memory.reserve(len(piece))
-            self._pieces += piece
+            self.client.held_memory.reserve(len(message_part))
+            self._pieces += message_part
         except StreamlogError as error:
             self._rejection_error = Amqp1Error.from_error(error)
         if len(self._pieces) > self.message_bytes_max:
-            why = f"a message may have at most {self.message_bytes_max:,} bytes"
-            self._rejection_error = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why)
+            error_message = f"a message may have at most {self.message_bytes_max:,} bytes"
+            self._rejection_error = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, error_message)
         if self._rejection_error:
             self._drop_partial_message()
 
@@ -228,10 +233,17 @@ class IncomingLink(Amqp1Link):
     async def _handle_message(self, transfer: Composite, data: bytes) -> None:
         """Handle a completely received message. If this raises an error, the message is rejected."""
 
-    def send_disposition(self, first: int, last: int, state: DescribedValue) -> None:
-        """Send a disposition with the outcome of the deliveries from `first` to `last`, inclusive."""
+    def send_disposition(
+        self, first_delivery_id: int, last_delivery_id: int, state: DescribedValue
+    ) -> None:
+        """Send a disposition with the outcome of the deliveries from `first_delivery_id` to `last_delivery_id`, inclusive."""
         if not self.is_ended:
-            fields = {"first": first, "last": last, "settled": self._settles_first, "state": state}
+            fields = {
+                "first": first_delivery_id,
+                "last": last_delivery_id,
+                "settled": self._settles_first,
+                "state": state,
+            }
             self.window.send_frame("disposition", is_receiver=True, **fields)
 
     def reject(self, delivery_id: int | None, error: Amqp1Error | StreamlogError) -> None:

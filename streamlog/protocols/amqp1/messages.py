@@ -102,15 +102,15 @@ def to_envelope_and_body(
 def to_headers(application_properties: dict[Any, Any]) -> Table:
     """Convert an AMQP message's application properties to `Envelope` headers. Raises Amqp1Error."""
     return {
-        _to_header_name(name): _to_header_value(each)
-        for name, each in application_properties.items()
+        _to_header_name(name): _to_header_value(value)
+        for name, value in application_properties.items()
     }
 
 
 def _time_properties(message: MessageSections, now_ms: int) -> dict[str, Any]:
     """Return the envelope properties for a message's delivery delay, expiration and creation time."""
     amqp_properties = message.properties
-    found = dict[str, Any]()
+    time_properties = dict[str, Any]()
     message_annotations = message.map_sections.get(ANNOTATIONS, {})
     application_properties = message.map_sections.get(APPLICATION_PROPERTIES, {})
     for name in filter(application_properties.get, _UNSUPPORTED_SCHEDULE_PROPERTIES):
@@ -123,22 +123,27 @@ def _time_properties(message: MessageSections, now_ms: int) -> dict[str, Any]:
     if due_ms := message_annotations.get("x-opt-delivery-time"):
         delay_ms = due_ms - now_ms if isinstance(due_ms, int) else due_ms
     if not isinstance(delay_ms, int) or delay_ms > TTL_MS_MAX:
-        why = (
+        error_message = (
             f"the delivery delay is {delay_ms!a:.40}, but must be an integer up to {TTL_MS_MAX} ms"
         )
-        raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why)
+        raise Amqp1Error(Amqp1Condition.INVALID_FIELD, error_message)
     if delay_ms > 0:
-        found["delay_ms"] = int(delay_ms)
+        time_properties["delay_ms"] = int(delay_ms)
     if (
         message.header.ttl or amqp_properties.absolute_expiry_time
     ):  # The queue counts only after the delay.
         ttl_ms = (message.header.ttl or amqp_properties.absolute_expiry_time - now_ms) - max(
             0, delay_ms
         )
-        found["expiration"] = str(min(ttl_ms, TTL_MS_MAX)) if ttl_ms > 0 else ALREADY_EXPIRED
+        time_properties["expiration"] = (
+            str(min(ttl_ms, TTL_MS_MAX)) if ttl_ms > 0 else ALREADY_EXPIRED
+        )
     if (created_ms := int(amqp_properties.creation_time or 0)) > 0:
-        found["created_at_ms"], found["timestamp"] = created_ms, created_ms // 1_000
-    return found
+        time_properties["created_at_ms"], time_properties["timestamp"] = (
+            created_ms,
+            created_ms // 1_000,
+        )
+    return time_properties
 
 
 def _to_text_if_short(value: Any) -> str | None:
@@ -183,29 +188,29 @@ def _split_off_body(data: bytes, message: MessageSections) -> tuple[bytes, bytes
     """
     pieces = list[Any]()
     contents = []
-    at = message.consumer_sections_start
+    byte_position = message.consumer_sections_start
     prefix = ORIGINAL_PREFIX
-    for start, value_at, content_at, end in message.body:
-        if (code := data[value_at]) in STRING_CODES:
+    for start, value_start, content_start, end in message.body:
+        if (code := data[value_start]) in STRING_CODES:
             prefix = TEXT_BODY_PREFIX + ORIGINAL_PREFIX
-        cut_at = (
-            content_at if code in BINARY_CODES or code in STRING_CODES or code == 0x40 else start
+        cut_position = (
+            content_start if code in BINARY_CODES or code in STRING_CODES or code == 0x40 else start
         )
-        pieces += data[at:cut_at], end - cut_at
-        contents.append(data[cut_at : (at := end)])
-    return prefix + encode([*pieces, data[at:]]), b"".join(contents)
+        pieces += data[byte_position:cut_position], end - cut_position
+        contents.append(data[cut_position : (byte_position := end)])
+    return prefix + encode([*pieces, data[byte_position:]]), b"".join(contents)
 
 
-def _rejoin_body(original: bytes, body: bytes) -> bytes:
+def _rejoin_body(protocol_details: bytes, body: bytes) -> bytes:
     """Rebuild the encoded message from the two parts that `_split_off_body` made. Raises Amqp1Error."""
-    pieces = Amqp1ValueReader(original, len(ORIGINAL_PREFIX)).read_value()
-    at = 0
-    for index, each in enumerate(pieces if isinstance(pieces, list) else [None]):
-        if isinstance(each, int) and each >= 0:
-            pieces[index] = body[at : (at := at + each)]
-        elif not isinstance(each, bytes):
+    pieces = Amqp1ValueReader(protocol_details, len(ORIGINAL_PREFIX)).read_value()
+    byte_position = 0
+    for index, piece in enumerate(pieces if isinstance(pieces, list) else [None]):
+        if isinstance(piece, int) and piece >= 0:
+            pieces[index] = body[byte_position : (byte_position := byte_position + piece)]
+        elif not isinstance(piece, bytes):
             raise malformed_error("the original is not a list of bytes and lengths")
-    if at != len(body):
+    if byte_position != len(body):
         raise malformed_error("the original belongs to another value")
     return b"".join(pieces)
 
@@ -259,16 +264,16 @@ def _encode_dead_letter_metadata(envelope: Envelope, message: MessageSections) -
     This adds the `x-first-death-*` and `x-last-death-*` headers. It removes the expiry time, because a
     client would drop an expired message.
     """
-    causes = {
-        name: to_property_value(each)
-        for name, each in (envelope.headers or {}).items()
+    death_headers = {
+        name: to_property_value(value)
+        for name, value in (envelope.headers or {}).items()
         if name.startswith(("x-first-death-", "x-last-death-"))
     }
     fields = vars(message.properties) | {"absolute_expiry_time": None}
     return encode_metadata_sections(
         message.map_sections.get(ANNOTATIONS),
         fields,
-        message.map_sections.get(APPLICATION_PROPERTIES, {}) | causes,
+        message.map_sections.get(APPLICATION_PROPERTIES, {}) | death_headers,
     )
 
 
@@ -281,9 +286,9 @@ def sections_from_envelope(
     """
     properties = envelope.properties
     message_annotations = {}
-    byte = NUMBER_CLASSES["int8"]
+    to_int8 = NUMBER_CLASSES["int8"]
     application_properties = {
-        name: to_property_value(each) for name, each in (envelope.headers or {}).items()
+        name: to_property_value(value) for name, value in (envelope.headers or {}).items()
     }
     fields = {
         field: properties[name]
@@ -304,11 +309,11 @@ def sections_from_envelope(
     if 0 < created_ms < 1 << 63:
         fields["creation_time"] = created_ms
     if envelope.exchange == TOPIC_EXCHANGE:
-        fields["to"], message_annotations[DESTINATION_TYPE] = envelope.routing_key, byte(1)
+        fields["to"], message_annotations[DESTINATION_TYPE] = envelope.routing_key, to_int8(1)
     if reply_to := properties.get("reply_to"):
         exchange, key = parse_reply_address(reply_to)
         fields["reply_to"] = f"topic://{key}" if exchange else key
-        message_annotations[_REPLY_TYPE] = byte(bool(exchange))
+        message_annotations[_REPLY_TYPE] = to_int8(bool(exchange))
     return message_annotations, fields, application_properties
 
 
@@ -331,12 +336,12 @@ def encode_metadata_sections(
     application_properties: dict[str, Any],
 ) -> bytes:
     """Encode the annotations, the properties and the application properties of a message."""
-    parts = (
+    sections = (
         DescribedValue(ANNOTATIONS, message_annotations),
         build_composite("properties", **fields),
         DescribedValue(APPLICATION_PROPERTIES, application_properties),
     )
-    return b"".join([encode(each) for each in parts if each.value])
+    return b"".join([encode(section) for section in sections if section.value])
 
 
 def to_property_value(value: Value) -> Any:

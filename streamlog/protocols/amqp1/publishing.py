@@ -41,18 +41,18 @@ class SessionConfirmListener(NullChannelListener):
         """The link of each message that is not stored yet, and its delivery id if it needs an outcome."""
 
     def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        accepted: list[tuple[tuple[ProducerLink, int], int]] = []
+        accepted_deliveries: list[tuple[tuple[ProducerLink, int], int]] = []
         for number in numbers:
             link, delivery_id = self.unconfirmed.pop(number)
             if refusal:
                 link.reject(delivery_id, refusal)
             elif delivery_id is not None:
                 # Consecutive ids of a link get the same key, and so share a frame.
-                run_key = link, delivery_id - len(accepted)
-                accepted.append((run_key, delivery_id))
-        for (link, _), group in groupby(accepted, itemgetter(0)):
-            ids = [accepted_id for _, accepted_id in group]
-            link.send_disposition(ids[0], ids[-1], ACCEPTED)
+                run_key = link, delivery_id - len(accepted_deliveries)
+                accepted_deliveries.append((run_key, delivery_id))
+        for (link, _), group in groupby(accepted_deliveries, itemgetter(0)):
+            delivery_ids = [accepted_id for _, accepted_id in group]
+            link.send_disposition(delivery_ids[0], delivery_ids[-1], ACCEPTED)
 
 
 class ProducerLink(IncomingLink):
@@ -123,13 +123,15 @@ class ProducerLink(IncomingLink):
     def _parse_message(self, data: bytes) -> tuple[Address, Envelope, bytes]:
         client = self.client
         message = MessageSections(data)
-        if (claimed := message.properties.user_id) and claimed != client.user.encode():
-            why = f"user-id is {claimed!a:.60}, but the connection's user is {client.user!a}"
-            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+        if (claimed_user := message.properties.user_id) and claimed_user != client.user.encode():
+            error_message = (
+                f"user-id is {claimed_user!a:.60}, but the connection's user is {client.user!a}"
+            )
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, error_message)
         if (address := self._address) is None:
             if not message.properties.to:
-                why = "a message on a link without an address needs the property `to`"
-                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, why)
+                error_message = "a message on a link without an address needs the property `to`"
+                raise Amqp1Error(Amqp1Condition.INVALID_FIELD, error_message)
             is_topic = (
                 message.map_sections.get(ANNOTATIONS, {}).get(DESTINATION_TYPE) in TOPIC_TYPES
             )

@@ -70,25 +70,27 @@ class MessageSections:
         self.trailing_annotations_start = 0
         """Where the delivery annotations begin if they come last, or 0. They stay undecoded then."""
         reader = Amqp1ValueReader(data)
-        last = 0
+        previous_code = 0
         metadata_bytes = 0
         while (start := reader.position) < len(data):
             reader.position += 1
-            name = None if data[start] else reader.read_value()
-            code = _SECTION_CODES.get(name, 0) if isinstance(name, (int, str)) else 0
-            if may_end_with_annotations and code == DELIVERY_ANNOTATIONS < last:
+            descriptor = None if data[start] else reader.read_value()
+            code = _SECTION_CODES.get(descriptor, 0) if isinstance(descriptor, (int, str)) else 0
+            if may_end_with_annotations and code == DELIVERY_ANNOTATIONS < previous_code:
                 self.trailing_annotations_start = start
                 break
-            is_repeated = code == last and code in (DATA, SEQUENCE)
-            if not is_repeated and (code <= last or (self.body and code != FOOTER)):
+            is_repeated = code == previous_code and code in (DATA, SEQUENCE)
+            if not is_repeated and (code <= previous_code or (self.body and code != FOOTER)):
                 raise malformed_error(
                     f"the message's section at byte {start} is unknown or out of order"
                 )
-            if DATA <= (last := code) <= VALUE:
+            if DATA <= (previous_code := code) <= VALUE:
                 self.body.append(
-                    BodySection(start, at := reader.position, reader.skip_value(), reader.position)
+                    BodySection(
+                        start, value_start := reader.position, reader.skip_value(), reader.position
+                    )
                 )
-                if code == DATA and data[at] not in BINARY_CODES:
+                if code == DATA and data[value_start] not in BINARY_CODES:
                     raise malformed_error("a data section must hold binary data")
                 if len(self.body) > sections_max:
                     raise limit_exceeded_error(sections_max, counted_as)

@@ -88,9 +88,9 @@ class AmqpSession:
                 await self._pass_to_link(link, frame, payload)
             case "detach":
                 await self._handle_detach(self._find_link(frame), frame)
-            case other:
+            case frame_kind:
                 raise Amqp1Error(
-                    Amqp1Condition.ILLEGAL_STATE, f"{other} is not allowed in an open session"
+                    Amqp1Condition.ILLEGAL_STATE, f"{frame_kind} is not allowed in an open session"
                 )
 
     async def _pass_to_link(self, link: Amqp1Link, frame: Composite, payload: bytes) -> None:
@@ -156,38 +156,54 @@ class AmqpSession:
 
     def _handle_disposition(self, frame: Composite) -> None:
         state = frame.state
-        work = None
+        transaction = None
         if state and state.kind == "transactional-state":
-            state, work = state.outcome, self._transactions[state.txn_id]
+            state, transaction = state.outcome, self._transactions[state.txn_id]
         if (outcome := outcome_of_delivery_state(state)) is None and not frame.settled:
             return
-        taken = self._pop_unsettled(frame.first, frame.first if frame.last is None else frame.last)
-        if work and not taken:
-            work.failure = "an acknowledged message has already returned to its queue"
-        for link, deliveries in groupby(taken, lambda each: each.link):
-            if work:
-                work.settle(list(deliveries), outcome, is_settled=bool(frame.settled))
+        popped_deliveries = self._pop_unsettled(
+            frame.first, frame.first if frame.last is None else frame.last
+        )
+        if transaction and not popped_deliveries:
+            transaction.failure = "an acknowledged message has already returned to its queue"
+        for link, deliveries in groupby(popped_deliveries, lambda delivery: delivery.link):
+            if transaction:
+                transaction.settle(list(deliveries), outcome, is_settled=bool(frame.settled))
             else:
                 link.settle(list(deliveries), outcome)
                 if not frame.settled:
                     self._links_with_uncommitted_outcomes[link] = None
-        if taken and not (work or frame.settled):
+        if popped_deliveries and not (transaction or frame.settled):
             self.unanswered_dispositions.append(frame)
 
-    def _pop_unsettled(self, first: int, last: int) -> list[UnsettledDelivery]:
-        """Remove and return the unsettled deliveries with ids from `first` to `last`, inclusive."""
-        unsettled = self._unsettled_deliveries
-        span = (last - first) & SERIAL_MASK
+    def _pop_unsettled(
+        self, first_delivery_id: int, last_delivery_id: int
+    ) -> list[UnsettledDelivery]:
+        """Remove and return the unsettled deliveries with ids from `first_delivery_id` to `last_delivery_id`, inclusive."""
+        deliveries_by_id = self._unsettled_deliveries
+        span = (last_delivery_id - first_delivery_id) & SERIAL_MASK
         if span > SERIAL_MASK // 2:
             raise Amqp1Error(
-                Amqp1Condition.INVALID_FIELD, f"a disposition runs backward from {first} to {last}"
+                Amqp1Condition.INVALID_FIELD,
+                f"a disposition runs backward from {first_delivery_id} to {last_delivery_id}",
             )
-        self._client.work_since_yield += min(span, len(unsettled))
-        if span < len(unsettled):
-            ids = [each & SERIAL_MASK for each in range(first, first + span + 1)]
+        self._client.work_since_yield += min(span, len(deliveries_by_id))
+        if span < len(deliveries_by_id):
+            delivery_ids = [
+                delivery_id & SERIAL_MASK
+                for delivery_id in range(first_delivery_id, first_delivery_id + span + 1)
+            ]
         else:
-            ids = [each for each in unsettled if (each - first) & SERIAL_MASK <= span]
-        return [unsettled.pop(each) for each in ids if each in unsettled]
+            delivery_ids = [
+                delivery_id
+                for delivery_id in deliveries_by_id
+                if (delivery_id - first_delivery_id) & SERIAL_MASK <= span
+            ]
+        return [
+            deliveries_by_id.pop(delivery_id)
+            for delivery_id in delivery_ids
+            if delivery_id in deliveries_by_id
+        ]
 
     async def answer_dispositions(self) -> None:
         """Confirm the client's acknowledgements that it sent as unsettled dispositions.
@@ -196,9 +212,9 @@ class AmqpSession:
         """
         while self._links_with_uncommitted_outcomes:
             await self._links_with_uncommitted_outcomes.popitem()[0].channel.flush()
-        for each in self.unanswered_dispositions:
+        for disposition in self.unanswered_dispositions:
             self._window.send_frame(
-                "disposition", **vars(each) | {"is_receiver": False, "settled": True}
+                "disposition", **vars(disposition) | {"is_receiver": False, "settled": True}
             )
         self.unanswered_dispositions.clear()
 
@@ -216,8 +232,8 @@ class AmqpSession:
         links = list(self._links.values())
         self._links = {}
         self._client.link_count -= len(links)
-        for each in links:
-            each.release(outcome)
+        for link in links:
+            link.release(outcome)
         if self._channel:
             self._channel.close()
         self._confirms.unconfirmed.clear()

@@ -58,52 +58,54 @@ class Amqp1Transaction:
         The caller must have removed the deliveries from the session's unsettled deliveries.
         """
         (link := deliveries[0].link).delivery_numbers_in_transactions.update(
-            each.number for each in deliveries
+            delivery.number for delivery in deliveries
         )
         self._deliveries_by_outcome.setdefault((link, outcome, is_settled), []).extend(deliveries)
 
     async def commit(self) -> None:
         """Commit the transaction, and wait until it has taken effect. Raises Amqp1Error."""
-        acknowledged = {link.channel: list[int]() for link, _, _ in self._deliveries_by_outcome}
+        acks_by_channel = {link.channel: list[int]() for link, _, _ in self._deliveries_by_outcome}
         for (link, outcome, _), deliveries in self._deliveries_by_outcome.items():
-            acknowledged[link.channel] += [
-                e.number for e in deliveries if outcome == "acknowledged"
+            acks_by_channel[link.channel] += [
+                delivery.number for delivery in deliveries if outcome == "acknowledged"
             ]
         try:
             self._check_may_commit()
-            is_covered = await self.messages.commit_with_acks(acknowledged)
+            is_covered = await self.messages.commit_with_acks(acks_by_channel)
         except PartlyStored as error:  # A rejection would claim a rollback.
             raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, error.message) from None
         except REFUSAL_ERRORS as error:
             raise Amqp1Error(Amqp1Condition.ROLLBACK, str(Amqp1Error.from_error(error))) from None
         outcomes = self._deliveries_by_outcome
         self._deliveries_by_outcome = {}
-        is_whole = not any(each.is_closed for each in acknowledged)
+        has_stored_all_acks = not any(link_channel.is_closed for link_channel in acks_by_channel)
         for (link, outcome, is_settled), deliveries in outcomes.items():
             link.delivery_numbers_in_transactions.difference_update(
-                each.number for each in deliveries
+                delivery.number for delivery in deliveries
             )
             link.settle(deliveries, outcome)
-            for each in () if is_settled or link.is_ended else deliveries:
+            for delivery in () if is_settled or link.is_ended else deliveries:
                 link.window.send_frame(
-                    "disposition", is_receiver=False, first=each.delivery_id, settled=True
+                    "disposition", is_receiver=False, first=delivery.delivery_id, settled=True
                 )
         if is_covered and all(outcome == "acknowledged" for _, outcome, _ in outcomes):
             return
         try:
-            for channel in acknowledged:
+            for channel in acks_by_channel:
                 await channel.flush()
         except REFUSAL_ERRORS:
-            is_whole = False
-        if not is_whole:
-            why = "the transaction's messages are stored, but its acknowledgements may be lost"
-            raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, why)
+            has_stored_all_acks = False
+        if not has_stored_all_acks:
+            error_message = (
+                "the transaction's messages are stored, but its acknowledgements may be lost"
+            )
+            raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, error_message)
 
     def _check_may_commit(self) -> None:
         if self.failure:
             raise Amqp1Error(Amqp1Condition.ROLLBACK, self.failure)
-        for each in self.addresses:
-            self._client.endpoints.require_exists(each)
+        for address in self.addresses:
+            self._client.endpoints.require_exists(address)
 
     def roll_back(self) -> None:
         """Discard the transaction's uncommitted messages and outcomes.
@@ -116,13 +118,13 @@ class Amqp1Transaction:
         self._deliveries_by_outcome = {}
         for (link, _, is_settled), deliveries in outcomes.items():
             link.delivery_numbers_in_transactions.difference_update(
-                each.number for each in deliveries
+                delivery.number for delivery in deliveries
             )
             if is_settled or link.is_ended:
                 link.settle(deliveries, "requeued")
             else:
-                for each in deliveries:
-                    link.track_unsettled(each)
+                for delivery in deliveries:
+                    link.track_unsettled(delivery)
 
 
 class Amqp1OpenTransactions(dict[bytes, Amqp1Transaction]):
@@ -135,10 +137,12 @@ class Amqp1OpenTransactions(dict[bytes, Amqp1Transaction]):
             Amqp1Condition.UNKNOWN_TRANSACTION, f"transaction {txn_id!a:.60} is not open"
         )
 
-    def mark_rollback_only(self, transfer: Composite, why: str) -> None:
+    def mark_rollback_only(self, transfer: Composite, reason: str) -> None:
         """Prevent the commit of the transaction that a refused message belongs to, if there is one."""
-        if work := self.get(getattr(transfer.state, "txn_id", b"")):
-            work.failure = work.failure or f"a message of the transaction was refused: {why}"
+        if transaction := self.get(getattr(transfer.state, "txn_id", b"")):
+            transaction.failure = (
+                transaction.failure or f"a message of the transaction was refused: {reason}"
+            )
 
 
 class CoordinatorLink(IncomingLink):

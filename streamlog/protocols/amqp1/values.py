@@ -126,8 +126,10 @@ class Amqp1ValueReader:
         """Count decoded elements against the limits on their number and depth. Raises Amqp1Error."""
         self._remaining_element_budget -= count
         if self._remaining_element_budget < 0 or depth >= DEPTH_MAX:
-            why = f"more elements than bytes, more than {VALUES_MAX:,}, or over {DEPTH_MAX} levels"
-            raise malformed_error(f"a value has {why}")
+            problem = (
+                f"more elements than bytes, more than {VALUES_MAX:,}, or over {DEPTH_MAX} levels"
+            )
+            raise malformed_error(f"a value has {problem}")
 
     def _decode_value(self, depth: int, code: int | None = None) -> Any:
         if code is None:
@@ -149,36 +151,36 @@ class Amqp1ValueReader:
 
     def _decode_compound(self, code: int, depth: int) -> Any:
         data = self._data
-        first = self.position
-        start = self._skip_content(code)
+        size_position = self.position
+        content_start = self._skip_content(code)
         end = self.position
-        self.position = 2 * start - first
-        self._count_elements(count := int.from_bytes(data[start : self.position]), depth)
-        shared = None
+        self.position = 2 * content_start - size_position
+        self._count_elements(count := int.from_bytes(data[content_start : self.position]), depth)
+        element_code = None
         if code in _ARRAY_CODES and (count or self.position < end):
             if not data[self.position]:
                 self.position += 1
                 self._decode_value(depth + 1)
-            shared = data[self.position]
+            element_code = data[self.position]
             self.position += 1
-        items = [self._decode_value(depth + 1, shared) for _ in range(count)]
+        elements = [self._decode_value(depth + 1, element_code) for _ in range(count)]
         if self.position != end:
             raise malformed_error(
                 "the size of a list, a map or an array does not match its elements"
             )
         if code in _ARRAY_CODES:
-            return Array(items, bytes([code]) + data[first:end])
-        return _items_to_map(items) if code in _MAP_CODES else items
+            return Array(elements, bytes([code]) + data[size_position:end])
+        return _items_to_map(elements) if code in _MAP_CODES else elements
 
 
-def _items_to_map(items: list[Any]) -> dict[Any, Any]:
-    keys = items[::2]
+def _items_to_map(keys_and_values: list[Any]) -> dict[Any, Any]:
+    keys = keys_and_values[::2]
     # A client can choose other keys, such as UUIDs, so that their hashes collide.
-    if len(keys) > 100 and not all(isinstance(each, (str, int, bytes)) for each in keys):
+    if len(keys) > 100 and not all(isinstance(key, (str, int, bytes)) for key in keys):
         raise malformed_error(
             "a map with over 100 keys must have text, integers or bytes as its keys"
         )
-    return dict(zip(keys, items[1::2], strict=True))
+    return dict(zip(keys, keys_and_values[1::2], strict=True))
 
 
 def _decode_primitive(code: int, content: bytes) -> Any:
@@ -200,34 +202,38 @@ def _decode_primitive(code: int, content: bytes) -> Any:
 
 def encode(value: Any) -> bytes:
     """Encode a Python value in AMQP 1.0's type system. Any value from `Amqp1ValueReader` is accepted."""
-    if packing := _PACKER_BY_CLASS.get(type(value)):
-        return packing[1](packing[0], value)
+    if code_and_packer := _PACKER_BY_CLASS.get(type(value)):
+        return code_and_packer[1](code_and_packer[0], value)
     match value:
         case None:
-            data = b"\x40"
+            encoded_value = b"\x40"
         case bytes():
-            data = _encode_variable_width(0xA0, value)
+            encoded_value = _encode_variable_width(0xA0, value)
         case bool():
-            data = b"\x41" if value else b"\x42"
+            encoded_value = b"\x41" if value else b"\x42"
         case str():
-            data = _encode_variable_width(
+            encoded_value = _encode_variable_width(
                 0xA3 if type(value) is Symbol else 0xA1, value.encode(errors="replace")
             )
         case list():
-            data = (
+            encoded_value = (
                 _encode_compound(0xC0, len(value), b"".join(map(encode, value)))
                 if value
                 else b"\x45"
             )
         case dict():
-            pairs = [encode(key) + encode(each) for key, each in value.items()]
-            data = _encode_compound(0xC1, 2 * len(value), b"".join(pairs))
-        case DescribedValue(name, inner):
-            is_small = isinstance(name, int) and 0 <= name < 256
-            data = (bytes([0, 0x53, name]) if is_small else b"\0" + encode(name)) + encode(inner)
+            encoded_entries = [
+                encode(key) + encode(entry_value) for key, entry_value in value.items()
+            ]
+            encoded_value = _encode_compound(0xC1, 2 * len(value), b"".join(encoded_entries))
+        case DescribedValue(descriptor, described_value):
+            is_small = isinstance(descriptor, int) and 0 <= descriptor < 256
+            encoded_value = (
+                bytes([0, 0x53, descriptor]) if is_small else b"\0" + encode(descriptor)
+            ) + encode(described_value)
         case _:
-            data = b"\x98" + value.bytes if isinstance(value, UUID) else value.data
-    return data
+            encoded_value = b"\x98" + value.bytes if isinstance(value, UUID) else value.data
+    return encoded_value
 
 
 def symbol_array(names: list[str]) -> Array:
@@ -235,18 +241,22 @@ def symbol_array(names: list[str]) -> Array:
     return array_of(Symbol, names)
 
 
-def array_of(kind: type, values: list[Any]) -> Array:
-    """Build an AMQP array. `kind` is the elements' type: Symbol, str, UUID or one of NUMBER_CLASSES."""
-    if kind is UUID:
+def array_of(element_type: type, values: list[Any]) -> Array:
+    """Build an AMQP array. `element_type` is the elements' type: Symbol, str, UUID or one of NUMBER_CLASSES."""
+    if element_type is UUID:
         code = 0x98
-        parts = [each.bytes for each in values]
-    elif kind in _PACKER_BY_CLASS:
-        code, pack = _PACKER_BY_CLASS[kind]
-        parts = [pack(code, each)[1:] for each in values]
+        encoded_elements = [value.bytes for value in values]
+    elif element_type in _PACKER_BY_CLASS:
+        code, pack = _PACKER_BY_CLASS[element_type]
+        encoded_elements = [pack(code, value)[1:] for value in values]
     else:
-        code = 0xB3 if kind is Symbol else 0xB1
-        parts = [len(each).to_bytes(4) + each for each in map(str.encode, values)]
-    return Array(values, _encode_compound(0xE0, len(values), bytes([code]) + b"".join(parts)))
+        code = 0xB3 if element_type is Symbol else 0xB1
+        encoded_elements = [
+            len(encoded_text).to_bytes(4) + encoded_text for encoded_text in map(str.encode, values)
+        ]
+    return Array(
+        values, _encode_compound(0xE0, len(values), bytes([code]) + b"".join(encoded_elements))
+    )
 
 
 def _encode_variable_width(code: int, content: bytes) -> bytes:

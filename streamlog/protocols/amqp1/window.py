@@ -100,12 +100,14 @@ class SessionWindow:
 
     def send_frame(self, kind: str, /, **fields: Any) -> None:
         """Send a frame other than a transfer."""
-        data = self.client.encode_frame(self._channel, kind, **fields)
-        if len(data) <= self.client.frame_bytes_max:
-            self.client.output.add(data)
+        encoded_frame = self.client.encode_frame(self._channel, kind, **fields)
+        if len(encoded_frame) <= self.client.frame_bytes_max:
+            self.client.output.add(encoded_frame)
         else:
-            why = f"the node's {kind} has {len(data)} bytes, which exceeds your max-frame-size"
-            self.client.end_connection(Amqp1Error(Amqp1Condition.FRAME_SIZE_TOO_SMALL, why))
+            error_message = f"the node's {kind} has {len(encoded_frame)} bytes, which exceeds your max-frame-size"
+            self.client.end_connection(
+                Amqp1Error(Amqp1Condition.FRAME_SIZE_TOO_SMALL, error_message)
+            )
 
     def send_flow(self, **link_fields: Any) -> None:
         """Send a `flow` frame with the session's windows, and `link_fields` such as credit."""
@@ -164,25 +166,27 @@ class SessionWindow:
 
     def _write_transfer(self, sender: SendingLink) -> int:
         has_tag = sender.tag is not None
-        room = self.client.frame_bytes_max - (
+        payload_bytes_max = self.client.frame_bytes_max - (
             _TAGGED_HEAD_BYTES_MAX if has_tag else _TRANSFER_HEAD.size
         )
-        piece = self._current_message[self._message_position : self._message_position + room]
-        self._message_position += len(piece)
-        number = self._delivery_id
+        payload = self._current_message[
+            self._message_position : self._message_position + payload_bytes_max
+        ]
+        self._message_position += len(payload)
+        delivery_id = self._delivery_id
         has_more = self._message_position < len(self._current_message)
         if has_tag:
             frame = self.client.encode_frame(
-                self._channel, "transfer", piece, handle=sender.handle, delivery_id=number,
+                self._channel, "transfer", payload, handle=sender.handle, delivery_id=delivery_id,
                 delivery_tag=sender.tag, message_format=0, settled=sender.is_presettled,
                 more=has_more,
             )  # fmt: skip
         else:
             frame = _TRANSFER_HEAD.pack(
-                _TRANSFER_HEAD.size + len(piece), 0x200, self._channel, b"\x00\x53\x14\xc0\x14\x06\x70",
-                sender.handle, 0x70, number, b"\xa0\x04", number, 0x43,
+                _TRANSFER_HEAD.size + len(payload), 0x200, self._channel, b"\x00\x53\x14\xc0\x14\x06\x70",
+                sender.handle, 0x70, delivery_id, b"\xa0\x04", delivery_id, 0x43,
                 _TRUE if sender.is_presettled else _FALSE, _TRUE if has_more else _FALSE,
-            ) + piece  # fmt: skip
+            ) + payload  # fmt: skip
         self._remote_incoming_window -= 1
         self._next_outgoing_id += 1
         self.client.output.add(frame)
@@ -190,24 +194,26 @@ class SessionWindow:
             self.current_sender = None
             self._current_message = b""
             self._message_position = 0
-            self._delivery_id = (number + 1) & SERIAL_MASK
+            self._delivery_id = (delivery_id + 1) & SERIAL_MASK
             sender.on_message_sent()
-        return len(piece)
+        return len(payload)
 
     def _update_memory_reservation(self) -> None:
         """Reserve connection memory for the unsent messages while the client's window is closed.
 
         If they exceed the connection's memory limit, the connection is ended.
         """
-        size = (
+        unsent_bytes = (
             0 if self._remote_incoming_window else self.waiting_bytes + len(self._current_message)
         )
         try:
-            if size > self._reserved_memory_bytes:
-                self.client.held_memory.reserve(size - self._reserved_memory_bytes)
-            elif size < self._reserved_memory_bytes:
-                self.client.held_memory.release(self._reserved_memory_bytes - size)
-            self._reserved_memory_bytes = size
+            if unsent_bytes > self._reserved_memory_bytes:
+                self.client.held_memory.reserve(unsent_bytes - self._reserved_memory_bytes)
+            elif unsent_bytes < self._reserved_memory_bytes:
+                self.client.held_memory.release(self._reserved_memory_bytes - unsent_bytes)
+            self._reserved_memory_bytes = unsent_bytes
         except MemoryExceeded:
-            why = f"{size:,} bytes of messages wait for the client to open its session's window"
-            self.client.end_connection(Amqp1Error(Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, why))
+            error_message = f"{unsent_bytes:,} bytes of messages wait for the client to open its session's window"
+            self.client.end_connection(
+                Amqp1Error(Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, error_message)
+            )

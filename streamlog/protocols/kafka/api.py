@@ -94,11 +94,11 @@ class KafkaRequest(Generic[MessageT]):
         path, handler = self._native_methods[method]
         try:
             data = await handler(replace(self.call, method=path), request.SerializeToString())
-        except CallFailed as failed:
-            refusal = decode_remote_error(failed)
+        except CallFailed as failure:
+            refusal = decode_remote_error(failure)
             if refusal is not None and refusal.reason is Reason.QUOTA_EXCEEDED:
                 self.pause_ms = refusal.retry_after_ms or 0
-            raise refusal or failed from None
+            raise refusal or failure from None
         return response_type.FromString(data)
 
 

@@ -20,13 +20,17 @@ def authorized_operations(
 
     No mapping is needed, because streamlog numbers its operations as Kafka does.
     """
-    allowed = list(OPERATIONS_BY_RESOURCE_TYPE[resource_type])
+    allowed_operations = list(OPERATIONS_BY_RESOURCE_TYPE[resource_type])
     if isinstance(call.permit, UserPermit):
         policy = view.policy
         identity = call.permit.identity
-        user = policy.principals_of(identity.user, identity.given_roles)
-        allowed = [op for op in allowed if policy.decide(user, op, resource_type, name).allowed]
-    bits = sum(1 << each for each in allowed)
-    if Operation.DESCRIBE in allowed:
+        principals = policy.principals_of(identity.user, identity.given_roles)
+        allowed_operations = [
+            operation
+            for operation in allowed_operations
+            if policy.decide(principals, operation, resource_type, name).allowed
+        ]
+    bits = sum(1 << operation for operation in allowed_operations)
+    if Operation.DESCRIBE in allowed_operations:
         bits |= 1 << DESCRIBE_CONFIGS
     return bits

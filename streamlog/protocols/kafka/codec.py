@@ -103,14 +103,14 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     return b"".join(parts)
 
 
-def encode_array_element(item: object, message: type[Message], version: int) -> bytes:
+def encode_array_element(element: object, message: type[Message], version: int) -> bytes:
     """Encode one element of an array field ahead of time, for a message of the class `message`.
 
     The returned bytes may be put into that array in place of the element.
     """
     parts: list[bytes] = []
-    kind: type = type(item)
-    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, item)
+    kind: type = type(element)
+    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, element)
     return b"".join(parts)
 
 
@@ -205,61 +205,85 @@ class _Codec(NamedTuple):
 @cache
 def _structure_codec(kind: type, version: int, flexible: bool) -> _Codec:
     """Build the codec of a message or structure class for one version. The result is cached."""
-    in_order = [each for each in fields(kind) if not each.metadata["after"]]
-    for each in fields(kind):
-        if after := each.metadata["after"]:
-            in_order.insert([other.name for other in in_order].index(after) + 1, each)
-    present = [each for each in in_order if version in each.metadata["versions"]]
-    tagged = [each for each in present if each.metadata["tag"] is not None]
-    present = [each for each in present if each not in tagged]
+    ordered_fields = [
+        message_field for message_field in fields(kind) if not message_field.metadata["after"]
+    ]
+    for message_field in fields(kind):
+        if previous_name := message_field.metadata["after"]:
+            ordered_fields.insert(
+                [placed_field.name for placed_field in ordered_fields].index(previous_name) + 1,
+                message_field,
+            )
+    present_fields = [
+        message_field
+        for message_field in ordered_fields
+        if version in message_field.metadata["versions"]
+    ]
+    tagged_fields = [
+        message_field
+        for message_field in present_fields
+        if message_field.metadata["tag"] is not None
+    ]
+    present_fields = [
+        message_field for message_field in present_fields if message_field not in tagged_fields
+    ]
     # Consecutive fields of fixed size are one step, with one `struct` call.
     reads: list[tuple[Any, struct.Struct | None, Any]] = []
     writes: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
-    for is_fixed, run in groupby(present, lambda each: _has_fixed_size(each.metadata["kind"])):
+    for is_fixed, run in groupby(
+        present_fields, lambda message_field: _has_fixed_size(message_field.metadata["kind"])
+    ):
         if is_fixed:
-            kinds = {each.name: each.metadata["kind"] for each in run}
-            form = struct.Struct(">" + "".join(_STRUCT_FORMATS[each] for each in kinds.values()))
+            kinds = {message_field.name: message_field.metadata["kind"] for message_field in run}
+            form = struct.Struct(
+                ">" + "".join(_STRUCT_FORMATS[field_kind] for field_kind in kinds.values())
+            )
             reads.append((tuple(kinds), form, None))
             writes.append((attrgetter(*kinds), form, len(kinds) > 1))
             continue
-        for each in run:
-            spec = each.metadata
+        for message_field in run:
+            spec = message_field.metadata
             codec = _field_codec(spec["kind"], version, flexible, version >= spec["null_since"])
-            reads.append((each.name, None, codec.read))
-            writes.append((attrgetter(each.name), None, codec.write))
-    if not tagged:
+            reads.append((message_field.name, None, codec.read))
+            writes.append((attrgetter(message_field.name), None, codec.write))
+    if not tagged_fields:
         return _Codec(_structure_reader(kind, reads, flexible), _structure_writer(writes, flexible))
-    untagged = _Codec(_structure_reader(kind, reads, False), _structure_writer(writes, False))
-    return _with_tagged_fields(untagged, tagged, version)
+    untagged_codec = _Codec(_structure_reader(kind, reads, False), _structure_writer(writes, False))
+    return _with_tagged_fields(untagged_codec, tagged_fields, version)
 
 
-def _with_tagged_fields(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
+def _with_tagged_fields(
+    untagged_codec: _Codec, tagged_fields: list[Field[Any]], version: int
+) -> _Codec:
     """Wrap a structure's codec so that it also reads and writes the structure's tagged fields (KIP-482).
 
-    `tagged` must be sorted by tag.
+    `tagged_fields` must be sorted by tag.
     """
-    known = {
-        each.metadata["tag"]: (each, _field_codec(each.metadata["kind"], version, True))
-        for each in tagged
+    fields_by_tag = {
+        tagged_field.metadata["tag"]: (
+            tagged_field,
+            _field_codec(tagged_field.metadata["kind"], version, True),
+        )
+        for tagged_field in tagged_fields
     }
 
     def read(reader: KafkaMessageReader) -> object:
-        value = untagged.read(reader)
+        value = untagged_codec.read(reader)
         for _ in reader.count_elements(reader.read_varint()):
             tag = reader.read_varint()
             data = reader.read_bytes(reader.read_varint())
-            if tag in known:
-                each, codec = known[tag]
-                setattr(value, each.name, codec.read(KafkaMessageReader(data)))
+            if tag in fields_by_tag:
+                tagged_field, codec = fields_by_tag[tag]
+                setattr(value, tagged_field.name, codec.read(KafkaMessageReader(data)))
         return value
 
     def write(put: _WriteBytes, value: object) -> None:
-        untagged.write(put, value)
+        untagged_codec.write(put, value)
         sections = []
-        for tag, (each, codec) in known.items():
-            if (given := getattr(value, each.name)) != each.default:
+        for tag, (tagged_field, codec) in fields_by_tag.items():
+            if (field_value := getattr(value, tagged_field.name)) != tagged_field.default:
                 parts: list[bytes] = []
-                codec.write(parts.append, given)
+                codec.write(parts.append, field_value)
                 sections.append(varint(tag) + varint(sum(map(len, parts))) + b"".join(parts))
         put(varint(len(sections)) + b"".join(sections))
 
@@ -286,11 +310,11 @@ def _structure_reader(
             if form is None:
                 setattr(value, names, read_field(reader))
                 continue
-            at = reader.position
-            reader.position = at + form.size
+            byte_position = reader.position
+            reader.position = byte_position + form.size
             if reader.position > len(data):
                 raise reader.truncated_data_error(form.size)
-            for index, number in enumerate(form.unpack_from(data, at)):
+            for index, number in enumerate(form.unpack_from(data, byte_position)):
                 setattr(value, names[index], number)
         if flexible:
             reader.skip_tagged_fields()
@@ -312,11 +336,11 @@ def _structure_writer(
         if type(value) is bytes:
             put(value)
             return
-        for get, form, how in steps:
+        for get, form, writer_or_is_tuple in steps:
             if form is None:
-                how(put, get(value))
+                writer_or_is_tuple(put, get(value))
             else:
-                put(form.pack(*get(value)) if how else form.pack(get(value)))
+                put(form.pack(*get(value)) if writer_or_is_tuple else form.pack(get(value)))
         if flexible:
             put(b"\0")
 
@@ -328,8 +352,8 @@ def _field_codec(kind: Any, version: int, flexible: bool, nullable: bool = False
         structure = _structure_codec(kind, version, flexible)
         return _nullable_codec(structure) if nullable else structure
     if not _has_fixed_size(kind):
-        item = _field_codec(kind[0], version, flexible) if isinstance(kind, list) else None
-        return _length_prefixed_codec(kind == "string", item, flexible, nullable)
+        element_codec = _field_codec(kind[0], version, flexible) if isinstance(kind, list) else None
+        return _length_prefixed_codec(kind == "string", element_codec, flexible, nullable)
     form = struct.Struct(">" + _STRUCT_FORMATS[kind])
     pack = form.pack
     unpack = form.unpack
@@ -353,49 +377,51 @@ def _nullable_codec(structure: _Codec) -> _Codec:
 
 
 def _length_prefixed_codec(
-    is_string: bool, item: _Codec | None, flexible: bool, nullable: bool
+    is_string: bool, element_codec: _Codec | None, flexible: bool, nullable: bool
 ) -> _Codec:
     """Return the codec of a length-prefixed value: a string, an array of items, or bytes."""
-    length = _INT16 if is_string else _INT32
-    read_item, write_item = item or (None, None)
-    null = varint(0 if nullable else 1) if flexible else length.pack(-1 if nullable else 0)
+    length_format = _INT16 if is_string else _INT32
+    read_element, write_element = element_codec or (None, None)
+    encoded_null = (
+        varint(0 if nullable else 1) if flexible else length_format.pack(-1 if nullable else 0)
+    )
 
     def read(reader: KafkaMessageReader) -> object:
         data = reader.data
-        at = reader.position
+        byte_position = reader.position
         if not flexible:
-            (size,) = length.unpack(reader.read_bytes(length.size))
-        elif at < len(data) and (size := data[at] - 1) < 0x7F:
-            reader.position = at + 1
+            (size,) = length_format.unpack(reader.read_bytes(length_format.size))
+        elif byte_position < len(data) and (size := data[byte_position] - 1) < 0x7F:
+            reader.position = byte_position + 1
         else:
             size = reader.read_varint() - 1
         if size < 0:
             if not nullable:
                 raise Malformed(f"the field before byte {reader.position} must not be null")
             return None
-        if read_item is None:
+        if read_element is None:
             return reader.read_string(size) if is_string else reader.read_bytes(size)
-        items = []
+        elements = []
         for _ in reader.count_elements(size):
-            items.append(read_item(reader))  # noqa: PERF401 - a comprehension is one more call
-        return items
+            elements.append(read_element(reader))  # noqa: PERF401 - a comprehension is one more call
+        return elements
 
     def write(put: _WriteBytes, value: Any) -> None:
         if value is None:
-            put(null)
+            put(encoded_null)
             return
         if is_string:
             value = _truncated_utf8(value)
         size = len(value)
         if not flexible:
-            put(length.pack(size))
+            put(length_format.pack(size))
         else:
             put(_ONE_BYTE_LENGTH_PREFIXES[size] if size < 0x7F else varint(size + 1))
-        if write_item is None:
+        if write_element is None:
             put(value)
         else:
-            for each in value:
-                write_item(put, each)
+            for element in value:
+                write_element(put, element)
 
     return _Codec(read, write)
 

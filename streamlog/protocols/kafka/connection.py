@@ -191,75 +191,75 @@ class KafkaServerConnection:
         if not self._stream.claim(user):
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
-    async def _serve_request(self, size: int, key: int) -> None:
+    async def _serve_request(self, size: int, api_key: int) -> None:
         """Read and handle one request, and return when the next one may be read."""
-        admitted = await self._check_request_before_reading(size, key)
-        api = admitted.api
-        usage = admitted.rule.quota_kind
-        throttle = admitted.throttle
-        requests = self._node_state.request_budget
-        is_produce = usage is QuotaKind.PRODUCE
+        admitted_request = await self._check_request_before_reading(size, api_key)
+        api = admitted_request.api
+        quota_kind = admitted_request.rule.quota_kind
+        throttle = admitted_request.throttle
+        request_budget = self._node_state.request_budget
+        is_produce = quota_kind is QuotaKind.PRODUCE
         if is_produce:
             if throttle is not None:
                 self._is_handling_request = True
-                admitted.quota_error = await throttle.admit_produce(size)
+                admitted_request.quota_error = await throttle.admit_produce(size)
                 self._is_handling_request = False
             cost = max(size, self._inflight_bytes_max // OPEN_REQUESTS_MAX)
         # Any request but Produce runs alone, and so does one that exceeds the limit.
         allowed_bytes = max(self._inflight_bytes_max - cost, 0) if is_produce else 0
         while self._produce_requests.size_bytes > allowed_bytes:
             await self._produce_requests.answered_wakeup.wait()
-        if usage is QuotaKind.FETCH:
+        if quota_kind is QuotaKind.FETCH:
             await self._node_state.response_budget.take(0, self._user)
         if size > SMALL_FRAME_BYTES:
-            await requests.take(size, self._user)
-            self._budget_held_since_ms[requests] = self._node_state.clock.monotonic_ms()
+            await request_budget.take(size, self._user)
+            self._budget_held_since_ms[request_budget] = self._node_state.clock.monotonic_ms()
         try:
             try:
                 frame = self._handshake.decode_frame(api, await self._frames.receive())
             except Malformed as error:
                 raise CloseConnection(f"malformed {api.name} request: {error}") from None
             if is_produce:
-                response = await self._run_handler(admitted, frame)
+                response = await self._run_handler(admitted_request, frame)
             else:
                 self._is_handling_request = True
                 if throttle is not None:
-                    has_turn = await throttle.admit(usage, frame.body)
+                    has_turn = await throttle.admit(quota_kind, frame.body)
                     rate = throttle.quotas.rate(QuotaKind.FETCH)
-                    admitted.record_bytes_max = (rate or None) if has_turn else 0
-                response = await self._run_handler(admitted, frame)
+                    admitted_request.record_bytes_max = (rate or None) if has_turn else 0
+                response = await self._run_handler(admitted_request, frame)
                 self._is_handling_request = False
         finally:
             if size > SMALL_FRAME_BYTES:
-                del self._budget_held_since_ms[requests]
-                requests.give_back(size, self._user)
+                del self._budget_held_since_ms[request_budget]
+                request_budget.give_back(size, self._user)
         if is_produce:
-            deferred = (
+            deferred_response = (
                 response if isinstance(response, DeferredResponse) else _CompletedResponse(response)
             )
             cost += frame.element_count * ELEMENT_BYTES
-            self._produce_requests.add((admitted, frame), deferred, cost)
+            self._produce_requests.add((admitted_request, frame), deferred_response, cost)
             self._decoded_elements_since_yield += 1 + frame.element_count
             if self._decoded_elements_since_yield < ELEMENTS_PER_TURN:
                 return
             self._decoded_elements_since_yield = 0
         else:
             assert not isinstance(response, DeferredResponse)
-            answer = _encode_response(admitted, frame, response)
+            encoded_response = _encode_response(admitted_request, frame, response)
             del frame, response  # A slow client must not make the node keep the records twice.
-            if usage is QuotaKind.FETCH and answer is not None:
+            if quota_kind is QuotaKind.FETCH and encoded_response is not None:
                 self.session.verify()  # A long poll may outlast a token.
-            await self.send(answer)
+            await self.send(encoded_response)
             if self._handshake.close_reason:
                 raise CloseConnection(self._handshake.close_reason)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
-    async def _check_request_before_reading(self, size: int, key: int) -> _AdmittedRequest:
+    async def _check_request_before_reading(self, size: int, api_key: int) -> _AdmittedRequest:
         """Check a request's API, size and login before its frame is read. Raises CloseConnection."""
-        if other := _OTHER_PROTOCOLS.get(size >> 16):
-            raise CloseConnection(f"the client speaks {other}, and this listener does not")
-        if (api := self._handshake.apis.get(key)) is None:
-            raise CloseConnection(f"no API with the key {key} is served")
+        if other_protocol := _OTHER_PROTOCOLS.get(size >> 16):
+            raise CloseConnection(f"the client speaks {other_protocol}, and this listener does not")
+        if (api := self._handshake.apis.get(api_key)) is None:
+            raise CloseConnection(f"no API with the key {api_key} is served")
         rule = KAFKA_RULES[api.name]
         size_max = SMALL_FRAME_BYTES
         if rule.callers is not AllowedCallers.ANYBODY:
@@ -268,20 +268,20 @@ class KafkaServerConnection:
             await self.session.authenticate_if_needed(f"/{SERVICE}/{api.name}")
             size_max += self._node_state.settings.current.message_bytes
         if size > size_max:
-            setting = " (message.bytes)" if size_max > SMALL_FRAME_BYTES else ""
+            setting_hint = " (message.bytes)" if size_max > SMALL_FRAME_BYTES else ""
             raise CloseConnection(
-                f"{api.name} of {size} bytes, at most {size_max} are allowed{setting}"
+                f"{api.name} of {size} bytes, at most {size_max} are allowed{setting_hint}"
             )
         if rule.callers is AllowedCallers.ANYBODY or not self.session.has_quota:
             return _AdmittedRequest(api, rule, None)
         if self._throttle is None:
-            keys = {
+            keep_alive_keys = {
                 key
-                for key, each in self._handshake.apis.items()
-                if _is_heartbeat_or_lease_api(each)
+                for key, served_api in self._handshake.apis.items()
+                if _is_heartbeat_or_lease_api(served_api)
             }
             self._throttle = KafkaThrottle(
-                self.session.quotas(), self._frames, keys, self._node_state.clock
+                self.session.quotas(), self._frames, keep_alive_keys, self._node_state.clock
             )
         if _is_heartbeat_or_lease_api(api):
             self._throttle.has_seen_keep_alive = True
@@ -289,10 +289,10 @@ class KafkaServerConnection:
         return _AdmittedRequest(api, rule, self._throttle)
 
     async def _run_handler(
-        self, admitted: _AdmittedRequest, frame: KafkaRequestFrame
+        self, admitted_request: _AdmittedRequest, frame: KafkaRequestFrame
     ) -> Message | DeferredResponse | None:
-        api = admitted.api
-        rule = admitted.rule
+        api = admitted_request.api
+        rule = admitted_request.rule
         self._check_open()
         if rule.callers is not AllowedCallers.ANYBODY:
             self.session.verify()
@@ -306,11 +306,11 @@ class KafkaServerConnection:
             self._share_consumer,
             self._offset_reset_audit,
             self._node_state.native_methods,
-            admitted.quota_error,
-            admitted.record_bytes_max,
+            admitted_request.quota_error,
+            admitted_request.record_bytes_max,
             self._opened_ms,
         )
-        counted = self._node_state.count_call(call.method[1:])
+        counted_call = self._node_state.count_call(call.method[1:])
         response: Message | DeferredResponse | None = None
         refusal: StreamlogError | None = None
         try:
@@ -326,22 +326,22 @@ class KafkaServerConnection:
             response = api.error_response(request, refusal)
         finally:
             if isinstance(response, DeferredResponse):
-                admitted.counted_call = counted
+                admitted_request.counted_call = counted_call
             else:
-                counted.end(refusal)
-        admitted.pause_ms = request.pause_ms
+                counted_call.end(refusal)
+        admitted_request.pause_ms = request.pause_ms
         return response
 
     # The steps of an answer. `OpenRequests` calls them for Produce.
 
     def encode_deferred_response(
-        self, request: _OpenRequest, deferred: DeferredResponse
+        self, request: _OpenRequest, deferred_response: DeferredResponse
     ) -> bytes | None:
         """Encode a Produce response with its results so far. Raises CloseConnection.
 
         Return None if the client expects no response.
         """
-        return _encode_response(*request, deferred.response())
+        return _encode_response(*request, deferred_response.response())
 
     def try_send(self, answer: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
@@ -372,9 +372,9 @@ class KafkaServerConnection:
 
     def on_request_ended(self, request: _OpenRequest) -> None:
         """Record the end of a Produce request in the call metrics."""
-        admitted, _ = request
-        if admitted.counted_call is not None:
-            admitted.counted_call.end()
+        admitted_request, _ = request
+        if admitted_request.counted_call is not None:
+            admitted_request.counted_call.end()
 
     def _check_open(self) -> None:
         if self._close_reason is not None:
@@ -398,21 +398,26 @@ def _is_heartbeat_or_lease_api(api: AnyApi) -> bool:
 
 
 def _encode_response(
-    admitted: _AdmittedRequest, frame: KafkaRequestFrame, response: Message | None
+    admitted_request: _AdmittedRequest, frame: KafkaRequestFrame, response: Message | None
 ) -> bytes | None:
-    if admitted.throttle is not None:
-        _apply_quota(admitted.throttle, admitted.rule.quota_kind, response, admitted.pause_ms)
+    if admitted_request.throttle is not None:
+        _apply_quota(
+            admitted_request.throttle,
+            admitted_request.rule.quota_kind,
+            response,
+            admitted_request.pause_ms,
+        )
     return None if response is None else frame.encode_response(response)
 
 
 def _apply_quota(
-    throttle: KafkaThrottle, usage: QuotaKind, response: Any, least_pause_ms: int
+    throttle: KafkaThrottle, quota_kind: QuotaKind, response: Any, min_pause_ms: int
 ) -> None:
     """Set a response's `throttle_time_ms`, after charging any fetched bytes to the user's quota."""
-    if usage is QuotaKind.FETCH:
-        partitions = (each for topic in response.responses for each in topic.partitions)
-        if size_bytes := sum(len(each.records or b"") for each in partitions):
-            throttle.charge(usage, size_bytes)
-    pause_ms = max(throttle.start_throttle_time(usage), least_pause_ms)
+    if quota_kind is QuotaKind.FETCH:
+        partitions = (partition for topic in response.responses for partition in topic.partitions)
+        if size_bytes := sum(len(partition.records or b"") for partition in partitions):
+            throttle.charge(quota_kind, size_bytes)
+    pause_ms = max(throttle.start_throttle_time(quota_kind), min_pause_ms)
     if hasattr(response, "throttle_time_ms"):
         response.throttle_time_ms = pause_ms

@@ -175,6 +175,8 @@ def kafka_error_code(error: StreamlogError, *, coordinator: bool = False) -> Err
     reason = error.reason
     if reason is Reason.PERMISSION_DENIED:
         return ErrorCode[f"{error.metadata.get('resource_type', 'CLUSTER')}_AUTHORIZATION_FAILED"]
-    other = ErrorCode.REQUEST_TIMED_OUT if reason.info.retriable else ErrorCode.INVALID_REQUEST
-    code = _CODE_BY_REASON.get(reason, other)
+    fallback_code = (
+        ErrorCode.REQUEST_TIMED_OUT if reason.info.retriable else ErrorCode.INVALID_REQUEST
+    )
+    code = _CODE_BY_REASON.get(reason, fallback_code)
     return _COORDINATOR_CODES.get(code, code) if coordinator else code

@@ -79,12 +79,12 @@ class KafkaHandshake:
             *([PLAIN] if takes_passwords else []),
         ]
         self._scram_challenge: ScramChallenge | None = None
-        own: list[AnyApi] = [
+        handshake_apis: list[AnyApi] = [
             KafkaApi(ApiVersionsRequest, self._handle_api_versions),
             KafkaApi(SaslHandshakeRequest, self._handle_sasl_handshake),
             KafkaApi(SaslAuthenticateRequest, self._handle_sasl_authenticate),
         ]
-        self.apis = {api.request_type.KEY: api for api in (*apis, *own)}
+        self.apis = {api.request_type.KEY: api for api in (*apis, *handshake_apis)}
         self.client_software = ""
         self.mechanism = ""
         """The SASL mechanism of the login in progress, or an empty string."""
@@ -125,17 +125,17 @@ class KafkaHandshake:
         self, request: KafkaRequest[SaslHandshakeRequest]
     ) -> SaslHandshakeResponse:
         code = ErrorCode.NONE
-        wanted = request.body.mechanism
+        requested_mechanism = request.body.mechanism
         if self.mechanism:
             code = ErrorCode.ILLEGAL_SASL_STATE
             self.close_reason = "a login is under way already"
-        elif wanted not in self._offered_mechanisms:
+        elif requested_mechanism not in self._offered_mechanisms:
             code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
-            self.close_reason = (
-                f"the mechanism {wanted[:20]!r} is none of {', '.join(self._offered_mechanisms)}"
+            self.close_reason = f"the mechanism {requested_mechanism[:20]!r} is none of {', '.join(self._offered_mechanisms)}"
+            self.close_reason += (
+                ": it needs TLS, or loopback.passwords" if requested_mechanism == PLAIN else ""
             )
-            self.close_reason += ": it needs TLS, or loopback.passwords" if wanted == PLAIN else ""
-        self.mechanism = wanted
+        self.mechanism = requested_mechanism
         self._sasl_v0_client_id = request.call.client_id if request.version == 0 else None
         return SaslHandshakeResponse(code, self._offered_mechanisms)
 
@@ -154,7 +154,7 @@ class KafkaHandshake:
                 )
                 return SaslAuthenticateResponse(auth_bytes=self._scram_challenge.message)
             async with self._login_service.wait_for_slot(call):
-                identity, final = await self._verify_credentials(call, message)
+                identity, final_message = await self._verify_credentials(call, message)
             self._session.record_login(call, identity)
         except StreamlogError as error:
             if error.reason.info.code != UNAUTHENTICATED:
@@ -165,10 +165,10 @@ class KafkaHandshake:
         self.mechanism = ""
         self._scram_challenge = None
         self._sasl_v0_client_id = None
-        response = SaslAuthenticateResponse(auth_bytes=final)
+        response = SaslAuthenticateResponse(auth_bytes=final_message)
         if isinstance(claims := identity.credential, JwtClaims):
-            left_ms = claims.expires_at_ms - self._clock.wall_ms()
-            response.session_lifetime_ms = min(max(1, left_ms), 2**31 - 1)
+            remaining_ms = claims.expires_at_ms - self._clock.wall_ms()
+            response.session_lifetime_ms = min(max(1, remaining_ms), 2**31 - 1)
         return response
 
     async def _verify_credentials(
@@ -177,15 +177,17 @@ class KafkaHandshake:
         """Check the client's credentials. Return its identity and the node's final SASL message."""
         if self._scram_challenge is not None:
             return await self._login_service.finish_scram(call, self._scram_challenge, message)
-        parts = _SASL_MESSAGE_PATTERNS[self.mechanism].fullmatch(message.decode(errors="replace"))
-        if parts is None:
-            why = f"the message is not one of {self.mechanism}, or asks to act as another user"
-            raise StreamlogError(Reason.AUTHENTICATION_FAILED, why)
-        if self.mechanism == PLAIN and not parts["secret"].startswith(API_KEY_PREFIX):
+        match = _SASL_MESSAGE_PATTERNS[self.mechanism].fullmatch(message.decode(errors="replace"))
+        if match is None:
+            error_message = (
+                f"the message is not one of {self.mechanism}, or asks to act as another user"
+            )
+            raise StreamlogError(Reason.AUTHENTICATION_FAILED, error_message)
+        if self.mechanism == PLAIN and not match["secret"].startswith(API_KEY_PREFIX):
             return await self._login_service.log_in_by_password(
-                call, parts["user"], parts["secret"]
+                call, match["user"], match["secret"]
             ), b""
-        return await self._login_service.log_in_by_token(call, parts["secret"]), b""
+        return await self._login_service.log_in_by_token(call, match["secret"]), b""
 
 
 def _to_api_version(api: AnyApi) -> ApiVersion:

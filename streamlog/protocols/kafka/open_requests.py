@@ -28,7 +28,7 @@ class ResponseSender(Protocol[RequestT_contra]):
     """The methods of a connection that `OpenRequests` uses to answer a request."""
 
     def encode_deferred_response(
-        self, request: RequestT_contra, deferred: DeferredResponse
+        self, request: RequestT_contra, deferred_response: DeferredResponse
     ) -> bytes | None:
         """Encode a Produce response with its results so far, or return None if none is expected."""
         ...
@@ -97,15 +97,18 @@ class OpenRequests(Generic[RequestT]):
         connection = self._connection
         try:
             while requests and not self._is_sending_blocked:
-                request, deferred, deadline_ms, _ = requests[0]
-                if not deferred.is_complete and (left_ms := deadline_ms - self._now_ms()) > 0:
+                request, deferred_response, deadline_ms, _ = requests[0]
+                if (
+                    not deferred_response.is_complete
+                    and (remaining_ms := deadline_ms - self._now_ms()) > 0
+                ):
                     if deadline_ms < self._timer_deadline_ms:
-                        self._set_timer(deadline_ms, left_ms)
+                        self._set_timer(deadline_ms, remaining_ms)
                     return
-                answer = connection.encode_deferred_response(request, deferred)
-                if not connection.try_send(answer):
+                encoded_response = connection.encode_deferred_response(request, deferred_response)
+                if not connection.try_send(encoded_response):
                     self._is_sending_blocked = True
-                    self._tasks.start(self._send_oldest_response(answer), "Produce")
+                    self._tasks.start(self._send_oldest_response(encoded_response), "Produce")
                     return
                 self._remove_oldest_request()
         except Exception as error:  # It concerns this connection, and not the caller.

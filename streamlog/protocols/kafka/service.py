@@ -83,19 +83,19 @@ class KafkaService:
     async def _serve_connection(self, stream: ServerStream) -> None:
         call = stream.call
         access = self._access_control
-        shared = self._node_state
+        node_state = self._node_state
         session = access.create_session(call)
         handshake = KafkaHandshake(
             self._apis,
             session,
             access.logins,
-            shared.clock,
+            node_state.clock,
             self._count_refusal,
-            takes_passwords=shared.settings.current.accepts_plain_passwords(call.listener),
+            takes_passwords=node_state.settings.current.accepts_plain_passwords(call.listener),
             cluster_version=self._cluster_version,
         )
-        framed = stream if isinstance(stream, FramedStream) else _MessageFramedStream(stream)
-        connection = KafkaServerConnection(framed, session, handshake, shared)
+        framed_stream = stream if isinstance(stream, FramedStream) else _MessageFramedStream(stream)
+        connection = KafkaServerConnection(framed_stream, session, handshake, node_state)
         with (
             self._connections.tracking(connection),
             self._count_call(f"{SERVICE}/{METHOD}", stream=True),

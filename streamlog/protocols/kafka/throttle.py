@@ -142,7 +142,8 @@ class KafkaThrottle:
         Both the quota `usage` and the quota on calls apply.
         """
         waits = [
-            (self._position_in_quota_line(each).wait_ms(), each) for each in (usage, QuotaKind.CALL)
+            (self._position_in_quota_line(quota_kind).wait_ms(), quota_kind)
+            for quota_kind in (usage, QuotaKind.CALL)
         ]
         return max(waits, key=lambda wait: wait[0])
 
@@ -180,5 +181,9 @@ class KafkaThrottle:
 def _acknowledges_or_releases_records(body: Message) -> bool:
     return isinstance(body, ShareFetchRequest) and (
         body.share_session_epoch == CLOSE_EPOCH
-        or any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions)
+        or any(
+            partition.acknowledgement_batches
+            for topic in body.topics
+            for partition in topic.partitions
+        )
     )

@@ -162,16 +162,18 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
         Raises MemoryExceeded at a limit, and HangUp if the client disconnects.
         """
-        holding = ConnectionMemory(self._resources.held_bytes_by_user, self._login.session.user)
+        connection_memory = ConnectionMemory(
+            self._resources.held_bytes_by_user, self._login.session.user
+        )
         held_bytes = 0
         try:
             while await self._wait_for_bytes(min(size, held_bytes + HOLD_STEP_BYTES)):
                 if len(self._stream.buffer) >= size:
                     return
-                holding.reserve(HOLD_STEP_BYTES)
+                connection_memory.reserve(HOLD_STEP_BYTES)
                 held_bytes += HOLD_STEP_BYTES
         finally:
-            holding.release(held_bytes)
+            connection_memory.release(held_bytes)
         raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
@@ -200,25 +202,26 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
 
     def _shut_down(self) -> None:
         if self._close_reason is None:  # The task was cancelled.
-            stopping = StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE)
+            shutdown_error = StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE)
             self._close_reason = (
-                HangUp() if self._stream.is_closed else self._to_protocol_error(stopping)
+                HangUp() if self._stream.is_closed else self._to_protocol_error(shutdown_error)
             )
-        end = self._close_reason
+        close_reason = self._close_reason
         session = self._session
         self._session = None
         self._cancel_scope = None
-        end.__traceback__ = end.__context__ = end.__cause__ = None
+        close_reason.__traceback__ = close_reason.__context__ = close_reason.__cause__ = None
         self._set_unread_output_bytes(0)
         try:
-            if not isinstance(end, HangUp):
-                before = self._output.added_bytes
-                self._send_close_error(end)
+            if not isinstance(close_reason, HangUp):
+                previous_added_bytes = self._output.added_bytes
+                self._send_close_error(close_reason)
                 # Some clients fail over only when the socket closes, so a stop must not delay that.
                 self._should_drain_before_close = (
-                    self._output.added_bytes > before or STOPPING_MESSAGE not in str(end)
+                    self._output.added_bytes > previous_added_bytes
+                    or STOPPING_MESSAGE not in str(close_reason)
                 )
-                self._resources.count_refusal(self.metrics_method_label, end.code.name)
+                self._resources.count_refusal(self.metrics_method_label, close_reason.code.name)
             self._output.end()
             self._release_protocol_state()
         finally:
@@ -280,10 +283,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         self._output_full_since_ms = self._output_full_since_ms or now_ms
         is_late = now_ms - self._output_full_since_ms > BEHIND_MS_MAX
         if is_late and self._resources.output_scheduler.unread_bytes > NODE_UNREAD_BYTES_MAX:
-            why = (
+            error_message = (
                 f"the client has been behind for {BEHIND_MS_MAX} ms, and the node needs the memory"
             )
-            self.end(self._to_protocol_error(MemoryExceeded(why)))
+            self.end(self._to_protocol_error(MemoryExceeded(error_message)))
 
     def _on_output_backlog_changed(self) -> None:
         """Pause or resume deliveries as the output fills or drains, and enforce UNREAD_BYTES_MAX."""
@@ -293,8 +296,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         was_full = self._output_full_since_ms is not None
         self._set_unread_output_bytes(self._output.unread_bytes if is_full else 0)
         if self._unread_output_bytes > UNREAD_BYTES_MAX:
-            why = f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
-            self.end(self._to_protocol_error(MemoryExceeded(why)))
+            error_message = (
+                f"the client has not read its output, which exceeds {UNREAD_BYTES_MAX} bytes"
+            )
+            self.end(self._to_protocol_error(MemoryExceeded(error_message)))
         if is_full != was_full:
             self._output_full_since_ms = 0 if is_full else None  # The next sweep fills in the time.
             self._session.flow.set_writable(is_writable=not is_full)

@@ -32,11 +32,11 @@ def is_token(secret: str) -> bool:
 def parse_plain_credentials(response: bytes) -> tuple[str, str]:
     """Return the user and the secret of SASL PLAIN (RFC 4616). Raises StreamlogError."""
     with suppress(ValueError):
-        acting_as, user, secret = response.decode().split("\0")
-        if acting_as in ("", user):
+        authorization_id, user, secret = response.decode().split("\0")
+        if authorization_id in ("", user):
             return user, secret
-    why = "the response is not one of PLAIN, or asks to act as another user"
-    raise StreamlogError(Reason.AUTHENTICATION_REQUIRED, why)
+    error_message = "the response is not one of PLAIN, or asks to act as another user"
+    raise StreamlogError(Reason.AUTHENTICATION_REQUIRED, error_message)
 
 
 class MessagingLogin:

@@ -45,25 +45,27 @@ class OutputScheduler:
 
         The body counts toward `unread_bytes` only once, however many clients are receiving it.
         """
-        before = self._recipient_count_by_body_id.pop(id(body), 0)
-        if after := before + change:
-            self._recipient_count_by_body_id[id(body)] = after
-        if after and not before:
+        previous_count = self._recipient_count_by_body_id.pop(id(body), 0)
+        if new_count := previous_count + change:
+            self._recipient_count_by_body_id[id(body)] = new_count
+        if new_count and not previous_count:
             self.unread_bytes += len(body)
-        elif before and not after:
+        elif previous_count and not new_count:
             self.unread_bytes -= len(body)
 
     def _write_scheduled_outputs(self) -> None:
-        due = self._scheduled_outputs
-        work = 0
+        scheduled_outputs = self._scheduled_outputs
+        work_bytes = 0
         try:
-            while due and work < WORK_PER_TURN:
+            while scheduled_outputs and work_bytes < WORK_PER_TURN:
                 try:
-                    work += SLICE_BYTES + due[0].write_pending()
+                    work_bytes += SLICE_BYTES + scheduled_outputs[0].write_pending()
                 finally:
-                    del due[0]  # Removing it earlier would let `schedule` start a second writer.
+                    del scheduled_outputs[
+                        0
+                    ]  # Removing it earlier would let `schedule` start a second writer.
         finally:
-            if due:
+            if scheduled_outputs:
                 self._call_soon(self._write_scheduled_outputs)
 
 
@@ -164,11 +166,11 @@ class ConnectionOutput:
 
         `OutputScheduler` calls this when it is this connection's turn.
         """
-        before = self.written_bytes
+        previous_written_bytes = self.written_bytes
         if self._add_messages_callback is not None and not (self.is_full or self._shared_body):
-            source = self._add_messages_callback
+            add_messages = self._add_messages_callback
             self._add_messages_callback = None
-            source()
+            add_messages()
         if self._shared_body:
             self._write_body_slices()
         self.is_scheduled = False
@@ -179,7 +181,7 @@ class ConnectionOutput:
             self.is_full or self.is_scheduled
         ):
             self._scheduler.schedule(self)
-        return self.written_bytes - before
+        return self.written_bytes - previous_written_bytes
 
     def end(self) -> None:
         """Write the buffered frames, and discard everything that is added from now on.
@@ -192,11 +194,13 @@ class ConnectionOutput:
             self._end_shared_body()
 
     def _write_body_slices(self) -> None:
-        stop = min(len(self._shared_body), self._shared_body_position + FLUSH_THRESHOLD_BYTES)
-        while (at := self._shared_body_position) < stop and not self.is_full:
+        stop_position = min(
+            len(self._shared_body), self._shared_body_position + FLUSH_THRESHOLD_BYTES
+        )
+        while (slice_start := self._shared_body_position) < stop_position and not self.is_full:
             self._shared_body_position += SLICE_BYTES
-            self._write(self._shared_body[at : self._shared_body_position])
-        if at >= len(self._shared_body):
+            self._write(self._shared_body[slice_start : self._shared_body_position])
+        if slice_start >= len(self._shared_body):
             self._end_shared_body()
 
     def _end_shared_body(self) -> None:

@@ -72,15 +72,15 @@ class ConnectionMemory:
     def reserve(self, size: int) -> None:
         """Count `size` more bytes for this connection. Raises MemoryExceeded if that exceeds a limit."""
         if self._held_bytes + size > HELD_BYTES_MAX:
-            full = f"the connection has reached its limit of {HELD_BYTES_MAX}"
+            limit_message = f"the connection has reached its limit of {HELD_BYTES_MAX}"
         elif not self._node_memory_limit.may_take(self._user, size):
-            full = f"the node has reached its limit of {self._node_memory_limit.limit}"
+            limit_message = f"the node has reached its limit of {self._node_memory_limit.limit}"
         else:
             self._held_bytes += size
             self._node_memory_limit.take(self._user, size)
             return
-        why = f"{full} bytes in partly received messages and open transactions"
-        raise MemoryExceeded(why)
+        error_message = f"{limit_message} bytes in partly received messages and open transactions"
+        raise MemoryExceeded(error_message)
 
     def assign_to_user(self, user: str) -> None:
         """After a login, count this connection's memory against that user's share of the node's limit."""

@@ -44,26 +44,26 @@ class BufferedTransaction:
         self.outcomes: dict[int, SettleOutcome] = {}
 
     def add_message(
-        self, envelope: Envelope, body: bytes, returned: OnUnroutable | None = None
+        self, envelope: Envelope, body: bytes, on_unroutable: OnUnroutable | None = None
     ) -> None:
         """Check that the client may publish a message, and buffer it until the commit.
 
-        No publisher confirm is sent for it. The commit calls `returned` if the message is unroutable.
+        No publisher confirm is sent for it. The commit calls `on_unroutable` if the message is unroutable.
         """
         self._channel.publisher.check(envelope)
         self._reserve_memory(ENTRY_OVERHEAD_BYTES + len(record := envelope.serialize_record(body)))
-        self._records.append((record, returned))
+        self._records.append((record, on_unroutable))
 
-    def add_outcome(self, numbers: Iterable[int], outcome: SettleOutcome) -> None:
+    def add_outcome(self, delivery_numbers: Iterable[int], outcome: SettleOutcome) -> None:
         """Buffer an acknowledgement, rejection or requeue of these deliveries until the commit.
 
         The commit skips deliveries that were settled in another way in the meantime.
         """
-        added = dict.fromkeys(numbers, outcome)
+        new_outcomes = dict.fromkeys(delivery_numbers, outcome)
         self._reserve_memory(
-            ENTRY_OVERHEAD_BYTES * sum(each not in self.outcomes for each in added)
+            ENTRY_OVERHEAD_BYTES * sum(number not in self.outcomes for number in new_outcomes)
         )
-        self.outcomes |= added
+        self.outcomes |= new_outcomes
 
     async def commit(self) -> None:
         """Store the messages, apply the outcomes, and wait until both are committed.
@@ -72,18 +72,20 @@ class BufferedTransaction:
         """
         channel = self._channel
         outcomes = self.outcomes
-        acknowledged = [number for number, each in outcomes.items() if each == "acknowledged"]
-        is_covered = await self.commit_with_acks({channel: acknowledged})
+        acknowledged_numbers = [
+            number for number, outcome in outcomes.items() if outcome == "acknowledged"
+        ]
+        has_committed_all_acks = await self.commit_with_acks({channel: acknowledged_numbers})
         for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
             channel.settle(filter(channel.unsettled.__contains__, numbers), outcome)
-        if not is_covered or len(acknowledged) < len(outcomes):
+        if not has_committed_all_acks or len(acknowledged_numbers) < len(outcomes):
             if channel.is_closed:
-                why = "the channel was closed, so some deliveries may return"
-                raise PartlyStored(StreamlogError(Reason.INVALID_REQUEST, why))
+                error_message = "the channel was closed, so some deliveries may return"
+                raise PartlyStored(StreamlogError(Reason.INVALID_REQUEST, error_message))
             await channel.flush()
 
     async def commit_with_acks(
-        self, acknowledged: Mapping[MessagingChannel, Iterable[int]]
+        self, acks_by_channel: Mapping[MessagingChannel, Iterable[int]]
     ) -> bool:
         """Commit the buffered messages, together with acknowledgements of deliveries on several channels.
 
@@ -92,15 +94,15 @@ class BufferedTransaction:
         only when their channels are flushed.
         """
         channel = self._channel
-        room = 0
+        remaining_turn_bytes = 0
         bundle = CommitBundle(channel.session)
         try:
             for record, on_unroutable in self._records:
-                if room <= 0:
+                if remaining_turn_bytes <= 0:
                     await asyncio.sleep(0)
                     await channel.flow.wait_until_may_publish()
-                    room = BYTES_PER_TURN
-                room -= ENTRY_OVERHEAD_BYTES + len(record)
+                    remaining_turn_bytes = BYTES_PER_TURN
+                remaining_turn_bytes -= ENTRY_OVERHEAD_BYTES + len(record)
                 if (
                     not bundle.add_message(channel.publisher, *decode_message(record))
                     and on_unroutable
@@ -109,15 +111,18 @@ class BufferedTransaction:
             await (
                 channel.publisher.wait_until_stored()
             )  # The commit must not overtake earlier messages.
-            for each in (channel, *acknowledged):
-                if each.is_closed:
-                    why = "the channel or one of its consumers has lost its messages before the commit"
-                    raise StreamlogError(Reason.INVALID_REQUEST, why)
-            covered = [bundle.add_acknowledgements(*each) for each in acknowledged.items()]
+            for involved_channel in (channel, *acks_by_channel):
+                if involved_channel.is_closed:
+                    error_message = "the channel or one of its consumers has lost its messages before the commit"
+                    raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+            ack_inclusion_flags = [
+                bundle.add_acknowledgements(*channel_acks)
+                for channel_acks in acks_by_channel.items()
+            ]
             await bundle.commit(may_split=self._may_commit_in_parts)
         finally:
             self.discard()
-        return all(covered)
+        return all(ack_inclusion_flags)
 
     def discard(self) -> None:
         """Roll back: drop the buffered messages and acknowledgements. It is safe to call this again.

@@ -53,9 +53,11 @@ class MqttResponseEncoder:
 
     def encode_connack(self, properties: Properties, *, is_resumed: bool) -> bytes:
         """Encode the CONNACK that accepts a client. MQTT 3.1 has no flag for a resumed session."""
-        rest = with_size_prefix(encode_properties(properties)) if self.version == 5 else b""
+        encoded_properties = (
+            with_size_prefix(encode_properties(properties)) if self.version == 5 else b""
+        )
         return self._encode_if_fits(
-            packets.CONNACK, bytes([is_resumed and self.version > 3, 0]) + rest
+            packets.CONNACK, bytes([is_resumed and self.version > 3, 0]) + encoded_properties
         )
 
     def encode_connack_error(self, error: MqttError) -> bytes:
@@ -84,43 +86,55 @@ class MqttResponseEncoder:
             else b""
         )
 
-    def encode_ack(self, packet_type: int, packet_id: int, code: int, why: str = "") -> bytes:
+    def encode_ack(
+        self, packet_type: int, packet_id: int, code: int, reason_string: str = ""
+    ) -> bytes:
         """Encode a PUBACK, PUBREC, PUBREL or PUBCOMP. The reason code is sent only in MQTT 5."""
-        first = 0x62 if packet_type == packets.PUBREL else packet_type << 4
+        first_byte = 0x62 if packet_type == packets.PUBREL else packet_type << 4
         if not code or self.version < 5:
-            return bytes((first, 2, packet_id >> 8, packet_id & 0xFF))
+            return bytes((first_byte, 2, packet_id >> 8, packet_id & 0xFF))
         fields = (packet_id << 8 | code).to_bytes(3)
-        if why and self.wants_reason_strings:
-            return self._encode_with_reason(packet_type, fields, why)
-        return bytes((first, 3)) + fields
+        if reason_string and self.wants_reason_strings:
+            return self._encode_with_reason(packet_type, fields, reason_string)
+        return bytes((first_byte, 3)) + fields
 
     def encode_subscription_ack(
         self, packet_type: int, packet_id: int, results: Sequence[int | MqttError]
     ) -> bytes:
         """Return a SUBACK or an UNSUBACK, given the code or the error of each filter."""
-        start = packet_id.to_bytes(2)
-        codes = [n if isinstance(n, int) else n.code for n in results]
-        allowed = _SUBACK_CODES if self.version == 5 else b"\0\1\2"
-        rest = bytes(
-            each if each in allowed else MqttReasonCode.UNSPECIFIED_ERROR for each in codes
+        packet_id_field = packet_id.to_bytes(2)
+        codes = [result if isinstance(result, int) else result.code for result in results]
+        allowed_codes = _SUBACK_CODES if self.version == 5 else b"\0\1\2"
+        payload = bytes(
+            code if code in allowed_codes else MqttReasonCode.UNSPECIFIED_ERROR for code in codes
         )
         if self.version < 5:
             return encode_packet(
-                packet_type, start + rest if packet_type == packets.SUBACK else start
+                packet_type,
+                packet_id_field + payload if packet_type == packets.SUBACK else packet_id_field,
             )
-        why = next((str(each) for each in results if isinstance(each, MqttError)), "")
+        reason_string = next(
+            (str(result) for result in results if isinstance(result, MqttError)), ""
+        )
         return self._encode_with_reason(
-            packet_type, start, why if self.wants_reason_strings else "", rest
+            packet_type,
+            packet_id_field,
+            reason_string if self.wants_reason_strings else "",
+            payload,
         )
 
     def _encode_with_reason(
-        self, packet_type: int, start: bytes, why: str, rest: bytes = b""
+        self, packet_type: int, fields: bytes, reason_string: str, payload: bytes = b""
     ) -> bytes:
-        """Encode an MQTT 5 packet with `why` as its Reason String, or without it if that is too large."""
-        printable = "".join(each if each.isprintable() else "?" for each in why)
-        reason = with_size_prefix(encode_properties({"reason_string": printable} if why else {}))
-        whole = self._encode_if_fits(packet_type, start + reason + rest)
-        return whole or self._encode_if_fits(packet_type, start + b"\0" + rest)
+        """Encode an MQTT 5 packet with `reason_string` as its Reason String, or without it if that is too large."""
+        printable_reason = "".join(
+            character if character.isprintable() else "?" for character in reason_string
+        )
+        reason_property = with_size_prefix(
+            encode_properties({"reason_string": printable_reason} if reason_string else {})
+        )
+        packet_with_reason = self._encode_if_fits(packet_type, fields + reason_property + payload)
+        return packet_with_reason or self._encode_if_fits(packet_type, fields + b"\0" + payload)
 
     def _encode_if_fits(self, packet_type: int, fields: bytes) -> bytes:
         return (

@@ -111,7 +111,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
     async def _serve(self) -> None:
         flow = (await self._handle_connect()).flow
         buffer = self._stream.buffer
-        order = self._response_sequencer
+        sequencer = self._response_sequencer
         work = 0
         may_publish = False
         while self._close_reason is None:
@@ -120,29 +120,33 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 may_publish = False
                 if not await self._wait_for_bytes(2):
                     break
-            first = buffer[0]
-            start = 2
-            stop = 2 + buffer[1]
-            if stop >= 0x82 or stop > len(buffer):
+            first_byte = buffer[0]
+            body_start = 2
+            body_end = 2 + buffer[1]
+            if body_end >= 0x82 or body_end > len(buffer):
                 received_bytes = self._stream.received_bytes
-                start, stop = await self._wait_for_packet()
+                body_start, body_end = await self._wait_for_packet()
                 may_publish = may_publish and received_bytes == self._stream.received_bytes
-            if (kind := first >> 4) in (PUBLISH, PUBREC, PUBREL):
-                if order.request_count - order.response_count >= UNANSWERED_MAX:
-                    await order.wait_for_unanswered_at_most(RECEIVE_MAX)
+            if (packet_type := first_byte >> 4) in (PUBLISH, PUBREC, PUBREL):
+                if sequencer.request_count - sequencer.response_count >= UNANSWERED_MAX:
+                    await sequencer.wait_for_unanswered_at_most(RECEIVE_MAX)
                     may_publish = False
                 if not (may_publish or flow.may_publish):
                     await flow.wait_until_may_publish()
                 may_publish = True
-            if kind == PUBLISH:
-                if rest := self._publisher.handle_publish(first & 15, bytes(buffer[start:stop])):
-                    await rest
+            if packet_type == PUBLISH:
+                if pending_publish := self._publisher.handle_publish(
+                    first_byte & 15, bytes(buffer[body_start:body_end])
+                ):
+                    await pending_publish
                     may_publish = False
             else:
-                await self._handle_packet(kind, first & 15, bytes(buffer[start:stop]))
-                may_publish = may_publish and kind <= PUBCOMP
-            del buffer[:stop]
-            if (work := work + WORK_PER_PACKET + stop) >= WORK_PER_TURN:
+                await self._handle_packet(
+                    packet_type, first_byte & 15, bytes(buffer[body_start:body_end])
+                )
+                may_publish = may_publish and packet_type <= PUBCOMP
+            del buffer[:body_end]
+            if (work := work + WORK_PER_PACKET + body_end) >= WORK_PER_TURN:
                 await asyncio.sleep(0)
                 work = 0
                 may_publish = False
@@ -154,30 +158,38 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         The body is everything after the fixed header.
         """
         buffer = self._stream.buffer
-        size, start = packets.decode_varint(buffer, 1)
-        while start > len(buffer):
-            await self._wait_for_large_frame(start)
-            size, start = packets.decode_varint(buffer, 1)
-        if start > 2 and not buffer[start - 1] and self._encoder.version == 5:
-            raise malformed_error(f"the remaining length {size} has more bytes than it needs")
-        limit = PACKET_BYTES_MAX if buffer[0] >> 4 == PUBLISH else FIELDS_BYTES_MAX
-        if (stop := start + size) > limit:
-            why = f"a packet has {stop:,} bytes, and the limit for its type is {limit:,}"
-            raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, why)
-        if stop > len(buffer):
-            await self._wait_for_large_frame(stop)
-        return start, stop
+        remaining_length, body_start = packets.decode_varint(buffer, 1)
+        while body_start > len(buffer):
+            await self._wait_for_large_frame(body_start)
+            remaining_length, body_start = packets.decode_varint(buffer, 1)
+        if body_start > 2 and not buffer[body_start - 1] and self._encoder.version == 5:
+            raise malformed_error(
+                f"the remaining length {remaining_length} has more bytes than it needs"
+            )
+        limit_bytes = PACKET_BYTES_MAX if buffer[0] >> 4 == PUBLISH else FIELDS_BYTES_MAX
+        if (body_end := body_start + remaining_length) > limit_bytes:
+            error_message = (
+                f"a packet has {body_end:,} bytes, and the limit for its type is {limit_bytes:,}"
+            )
+            raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, error_message)
+        if body_end > len(buffer):
+            await self._wait_for_large_frame(body_end)
+        return body_start, body_end
 
     async def _read_connect(self) -> requests.ConnectPacket:
         buffer = self._stream.buffer
         encoder = self._encoder
         await self._wait_for_large_frame(2)
         if buffer[0] != packets.CONNECT << 4:
-            other = _OTHER_PROTOCOLS.get(bytes(buffer[:2]), f"the byte {buffer[0]:#04x}")
-            raise HangUp(f"the client began with {other}, and this listener expects MQTT's CONNECT")
-        start, stop = await self._wait_for_packet()
-        reader = packets.MqttPacketReader(bytes(buffer[start:stop]))
-        del buffer[:stop]
+            input_description = _OTHER_PROTOCOLS.get(
+                bytes(buffer[:2]), f"the byte {buffer[0]:#04x}"
+            )
+            raise HangUp(
+                f"the client began with {input_description}, and this listener expects MQTT's CONNECT"
+            )
+        body_start, body_end = await self._wait_for_packet()
+        reader = packets.MqttPacketReader(bytes(buffer[body_start:body_end]))
+        del buffer[:body_end]
         encoder.version, self._is_bridge = requests.read_protocol_version(reader)
         connect = requests.read_connect(reader, encoder.version)
         encoder.packet_bytes_max = connect.properties.get("maximum_packet_size", _UNLIMITED)
@@ -190,29 +202,41 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         connect = await self._read_connect()
         encoder = self._encoder
         connack_properties = packets.Properties(_CONNACK_LIMITS)
-        name = self._client_id = connect.client_id
-        if not name:
-            name = f"auto-{UUID(int=self._resources.random.getrandbits(128))}"
-            connack_properties["assigned_client_identifier"] = self._client_id = name
+        client_id = self._client_id = connect.client_id
+        if not client_id:
+            client_id = f"auto-{UUID(int=self._resources.random.getrandbits(128))}"
+            connack_properties["assigned_client_identifier"] = self._client_id = client_id
         if not encoder.encode_connack(connack_properties, is_resumed=False):
-            why = f"CONNACK does not fit in the Maximum Packet Size of {encoder.packet_bytes_max}"
-            raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, why)
-        terms = self._session_options(connect)
+            error_message = (
+                f"CONNACK does not fit in the Maximum Packet Size of {encoder.packet_bytes_max}"
+            )
+            raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, error_message)
+        session_options = self._session_options(connect)
         self._hang_up_if_client_left()
-        vhost = await self._log_in_as(connect.user, connect.password, name)
-        details = {"protocol": requests.VERSION_NAMES[encoder.version], "name": name, "client": ""}
+        vhost = await self._log_in_as(connect.user, connect.password, client_id)
+        details = {
+            "protocol": requests.VERSION_NAMES[encoder.version],
+            "name": client_id,
+            "client": "",
+        }
         session = await self._open_session(vhost, details)
         self._hang_up_if_client_left()
-        client = self._client = await session.connect_to_hub(name, self, terms)
+        client = self._client = await session.connect_to_hub(client_id, self, session_options)
         self._output.add(encoder.encode_connack(connack_properties, is_resumed=client.is_resumed))
         aliases_max = min(connect.properties.get("topic_alias_maximum", 0), TOPIC_ALIASES_MAX)
         self._deliverer = MqttDeliverer(client, encoder, self._output, aliases_max)
         self._publisher = MqttPublisher(
-            self._node_state, self.call, name, client, encoder, self._response_sequencer, self.end
+            self._node_state,
+            self.call,
+            client_id,
+            client,
+            encoder,
+            self._response_sequencer,
+            self.end,
         )
         self._pings = PingResponder(self._stream, self._output, connect.keep_alive_s)
         self._is_connected = True
-        self._has_persistent_session = terms.expiry_s > 0
+        self._has_persistent_session = session_options.expiry_s > 0
         self._keep_alive_s = connect.keep_alive_s
         self.on_deliveries_ready()
         return session
@@ -244,25 +268,29 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         ):  # Its CONNECT could take the session from the client's next attempt.
             raise HangUp
 
-    async def _handle_packet(self, kind: int, flags: int, data: bytes) -> None:
+    async def _handle_packet(self, packet_type: int, flags: int, body: bytes) -> None:
         version = self._encoder.version
-        expected = packets.REQUIRED_FLAGS.get(kind, 0)
-        if not kind or (flags != expected and (version > 3 or flags != expected | packets.DUP)):
-            raise malformed_error(f"no packet begins with the byte {kind << 4 | flags:#04x}")
-        if PUBACK <= kind <= PUBCOMP:
-            packet_id = requests.decode_packet_id(data)
-            qos = 1 if kind == PUBACK else 2
+        required_flags = packets.REQUIRED_FLAGS.get(packet_type, 0)
+        if not packet_type or (
+            flags != required_flags and (version > 3 or flags != required_flags | packets.DUP)
+        ):
+            raise malformed_error(f"no packet begins with the byte {packet_type << 4 | flags:#04x}")
+        if PUBACK <= packet_type <= PUBCOMP:
+            packet_id = requests.decode_packet_id(body)
+            qos = 1 if packet_type == PUBACK else 2
             code = (
-                requests.decode_reason_and_properties(kind, data[2:], version)[0]
-                if len(data) > 2
+                requests.decode_reason_and_properties(packet_type, body[2:], version)[0]
+                if len(body) > 2
                 else 0
             )
-            if kind == PUBREL:
+            if packet_type == PUBREL:
                 self._publisher.handle_pubrel(packet_id)
-            elif not self._client.is_expected_ack(packet_id, qos, completes=kind != PUBREC):
-                name = _ACKNOWLEDGEMENTS[kind]
-                raise protocol_error(f"the delivery {packet_id} needs another answer than {name}")
-            elif kind != PUBREC:
+            elif not self._client.is_expected_ack(packet_id, qos, completes=packet_type != PUBREC):
+                packet_name = _ACKNOWLEDGEMENTS[packet_type]
+                raise protocol_error(
+                    f"the delivery {packet_id} needs another answer than {packet_name}"
+                )
+            elif packet_type != PUBREC:
                 self._client.acknowledge(packet_id, qos)
             elif code >= MqttReasonCode.UNSPECIFIED_ERROR:
                 self._client.discard(packet_id)
@@ -270,13 +298,13 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 self._client.mark_received(
                     packet_id, partial(self._deliverer.send_pubrel, packet_id)
                 )
-        elif kind == packets.PINGREQ:
-            packets.MqttPacketReader(data).check_no_bytes_left()
+        elif packet_type == packets.PINGREQ:
+            packets.MqttPacketReader(body).check_no_bytes_left()
             self._pings.answer_ping()
-        elif kind in (packets.SUBSCRIBE, packets.UNSUBSCRIBE):
-            await self._change_subscriptions(kind, data)
-        elif kind == DISCONNECT:
-            send_will, expiry_s = self._parse_disconnect(data)
+        elif packet_type in (packets.SUBSCRIBE, packets.UNSUBSCRIBE):
+            await self._change_subscriptions(packet_type, body)
+        elif packet_type == DISCONNECT:
+            send_will, expiry_s = self._parse_disconnect(body)
             if send_will:
                 await self._wait_until_publishes_answered()
             self._client.leave(send_will=send_will, expiry_s=expiry_s)
@@ -284,36 +312,44 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             await self._client.wait_until_disconnected()
             raise HangUp
         else:
-            raise protocol_error(f"a connected client must not send a packet of type {kind}")
+            raise protocol_error(f"a connected client must not send a packet of type {packet_type}")
 
-    async def _change_subscriptions(self, kind: int, data: bytes) -> None:
-        packet_id = requests.decode_packet_id(data)
-        filters = requests.decode_filters(kind, data[2:], self._encoder.version)
-        valid = [each for each in filters if isinstance(each, SubscribeOptions)]
+    async def _change_subscriptions(self, packet_type: int, body: bytes) -> None:
+        packet_id = requests.decode_packet_id(body)
+        filters = requests.decode_filters(packet_type, body[2:], self._encoder.version)
+        valid_filters = [
+            topic_filter for topic_filter in filters if isinstance(topic_filter, SubscribeOptions)
+        ]
         if self._is_bridge:
-            valid = [*map(requests.with_bridge_options, valid)]
+            valid_filters = [*map(requests.with_bridge_options, valid_filters)]
         await self._wait_until_publishes_answered()
         results: list[int | MqttError]
-        if kind == packets.SUBSCRIBE:
+        if packet_type == packets.SUBSCRIBE:
             self._deliverer.is_paused = True
-            refusals = zip(valid, await self._client.subscribe(valid), strict=True)
+            filters_with_errors = zip(
+                valid_filters, await self._client.subscribe(valid_filters), strict=True
+            )
             results = [
-                MqttError.from_error(error) if error else each.qos for each, error in refusals
+                MqttError.from_error(error) if error else topic_filter.qos
+                for topic_filter, error in filters_with_errors
             ]
             self._deliverer.is_paused = False
         else:
-            existed = await self._client.unsubscribe(valid)
+            existence_flags = await self._client.unsubscribe(valid_filters)
             results = [
-                MqttReasonCode.SUCCESS if each else MqttReasonCode.NO_SUBSCRIPTION_EXISTED
-                for each in existed
+                MqttReasonCode.SUCCESS if was_subscribed else MqttReasonCode.NO_SUBSCRIPTION_EXISTED
+                for was_subscribed in existence_flags
             ]
         results = [
-            results.pop(0) if isinstance(each, SubscribeOptions) else each for each in filters
+            results.pop(0) if isinstance(topic_filter, SubscribeOptions) else topic_filter
+            for topic_filter in filters
         ]
         if (
             self._close_reason is None
         ):  # A temporary failure ends the connection, and is no refusal.
-            self._output.add(self._encoder.encode_subscription_ack(kind + 1, packet_id, results))
+            self._output.add(
+                self._encoder.encode_subscription_ack(packet_type + 1, packet_id, results)
+            )
             self.on_deliveries_ready()
 
     async def _wait_until_publishes_answered(self) -> None:
@@ -348,8 +384,10 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
 
     def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
         if 0 < 1_500 * self._keep_alive_s <= client_ms:
-            why = f"the client sent nothing for 1.5 times its keep-alive of {self._keep_alive_s} s"
-            self.end(MqttError(MqttReasonCode.KEEP_ALIVE_TIMEOUT, why))
+            error_message = (
+                f"the client sent nothing for 1.5 times its keep-alive of {self._keep_alive_s} s"
+            )
+            self.end(MqttError(MqttReasonCode.KEEP_ALIVE_TIMEOUT, error_message))
         elif self._is_connected:
             self._pings.answer_queued_pings(is_waiting=not self._is_waiting_for_input)
         elif self._has_client_left():
@@ -377,10 +415,10 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
     def on_ending(self) -> None:
         buffer = self._stream.buffer
         with suppress(MqttError):  # A DISCONNECT counts even if packets before it were held up.
-            for first, start, stop in (
+            for first_byte, body_start, body_end in (
                 packets.iter_complete_packets(buffer) if self._is_connected else ()
             ):
-                if first == DISCONNECT << 4:
-                    send_will, expiry_s = self._parse_disconnect(bytes(buffer[start:stop]))
+                if first_byte == DISCONNECT << 4:
+                    send_will, expiry_s = self._parse_disconnect(bytes(buffer[body_start:body_end]))
                     self._client.leave(send_will=send_will, expiry_s=expiry_s)
                     return

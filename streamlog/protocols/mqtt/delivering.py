@@ -67,45 +67,54 @@ class MqttDeliverer:
         if (message := delivery.message) is None:
             self.send_pubrel(delivery.packet_id, was_known=True)
             return True
-        if (encoded := message.encoded.get(version)) is None:
+        if (cached_encoding := message.encoded.get(version)) is None:
             topic = encode_field("text", topic_of_key(message.envelope.routing_key))
-            common = (
+            shared_properties = (
                 encode_properties(to_mqtt_properties(message.envelope)) if version == 5 else b""
             )
-            encoded = message.encoded[version] = topic, len(common), common + message.body
-        topic, common_bytes, rest = encoded
-        first = PUBLISH << 4 | qos << 1 | delivery.retain
+            cached_encoding = message.encoded[version] = (
+                topic,
+                len(shared_properties),
+                shared_properties + message.body,
+            )
+        topic, shared_property_bytes, shared_body = cached_encoding
+        first_byte = PUBLISH << 4 | qos << 1 | delivery.retain
         if qos and delivery.is_repeated:
-            first |= DUP
+            first_byte |= DUP
         packet_id = delivery.packet_id.to_bytes(2) if qos else b""
         if version < 5:
             return self._output.add_shared_body(
-                _encode_packet_head(first, topic + packet_id, rest), rest
+                _encode_packet_head(first_byte, topic + packet_id, shared_body), shared_body
             )
-        own: Properties = {}
+        delivery_properties: Properties = {}
         if (remaining_s := message.remaining_ttl_s()) is not None:
-            own["message_expiry"] = min(max(ceil(remaining_s), 0), 0xFFFFFFFF)
+            delivery_properties["message_expiry"] = min(max(ceil(remaining_s), 0), 0xFFFFFFFF)
         if delivery.identifiers:
-            own["subscription_identifier"] = list(delivery.identifiers)
-        choices = [(topic, own)]  # A message may fit only without an alias.
+            delivery_properties["subscription_identifier"] = list(delivery.identifiers)
+        choices = [(topic, delivery_properties)]  # A message may fit only without an alias.
         if (
             alias := self._topic_aliases.get(topic, len(self._topic_aliases) + 1)
         ) <= self._topic_aliases_max:
-            name = b"\0\0" if topic in self._topic_aliases else topic
-            choices.insert(0, (name, {**own, "topic_alias": alias}))
-        for name, properties in choices:
-            data = encode_properties(properties) if properties else b""
-            start = _encode_packet_head(
-                first, name + packet_id + encode_varint(len(data) + common_bytes) + data, rest
+            topic_field = b"\0\0" if topic in self._topic_aliases else topic
+            choices.insert(0, (topic_field, {**delivery_properties, "topic_alias": alias}))
+        for topic_field, properties in choices:
+            encoded_properties = encode_properties(properties) if properties else b""
+            packet_head = _encode_packet_head(
+                first_byte,
+                topic_field
+                + packet_id
+                + encode_varint(len(encoded_properties) + shared_property_bytes)
+                + encoded_properties,
+                shared_body,
             )
-            if len(start) + len(rest) <= self._encoder.packet_bytes_max:
-                if properties is not own:
+            if len(packet_head) + len(shared_body) <= self._encoder.packet_bytes_max:
+                if properties is not delivery_properties:
                     self._topic_aliases[topic] = alias
-                return self._output.add_shared_body(start, rest)
+                return self._output.add_shared_body(packet_head, shared_body)
         if qos:
             self._client.discard(delivery.packet_id)
         return False
 
 
-def _encode_packet_head(first: int, fields: bytes, rest: bytes) -> bytes:
-    return first.to_bytes() + encode_varint(len(fields) + len(rest)) + fields
+def _encode_packet_head(first_byte: int, fields: bytes, shared_body: bytes) -> bytes:
+    return first_byte.to_bytes() + encode_varint(len(fields) + len(shared_body)) + fields

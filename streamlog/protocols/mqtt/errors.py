@@ -79,21 +79,21 @@ class MqttError(MessagingProtocolError):
         if isinstance(error, MqttError):
             return error
         info = error.reason.info
-        other = MqttReasonCode.IMPLEMENTATION_SPECIFIC_ERROR
+        fallback_code = MqttReasonCode.IMPLEMENTATION_SPECIFIC_ERROR
         if info.code in (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED):
-            other = MqttReasonCode.NOT_AUTHORIZED
+            fallback_code = MqttReasonCode.NOT_AUTHORIZED
         elif info.retriable or info.indefinite:
-            other = _CODE_BY_MESSAGE.get(
+            fallback_code = _CODE_BY_MESSAGE.get(
                 error.message.partition(":")[0], MqttReasonCode.SERVER_UNAVAILABLE
             )
-        return cls(_CODE_BY_REASON.get(error.reason, other), error.message)
+        return cls(_CODE_BY_REASON.get(error.reason, fallback_code), error.message)
 
 
-def malformed_error(why: str) -> MqttError:
+def malformed_error(message: str) -> MqttError:
     """Return the error for a packet that cannot be parsed."""
-    return MqttError(MqttReasonCode.MALFORMED_PACKET, why)
+    return MqttError(MqttReasonCode.MALFORMED_PACKET, message)
 
 
-def protocol_error(why: str) -> MqttError:
+def protocol_error(message: str) -> MqttError:
     """Return the error for a packet that can be parsed, but that the protocol does not allow."""
-    return MqttError(MqttReasonCode.PROTOCOL_ERROR, why)
+    return MqttError(MqttReasonCode.PROTOCOL_ERROR, message)

@@ -56,13 +56,15 @@ def to_envelope(client_id: str, flags: int, topic: str, mqtt_properties: Propert
     """
     _check_topic(topic)
     if (size := len(topic.encode())) > TEXT_BYTES_MAX:
-        why = f"the topic has {size:,} bytes, and the limit is {TEXT_BYTES_MAX}"
-        raise MqttError(MqttReasonCode.TOPIC_NAME_INVALID, why)
-    if (level := topic.partition("/")[0]) in (
+        error_message = f"the topic has {size:,} bytes, and the limit is {TEXT_BYTES_MAX}"
+        raise MqttError(MqttReasonCode.TOPIC_NAME_INVALID, error_message)
+    if (first_level := topic.partition("/")[0]) in (
         "$SYS",
         "$share",
     ) and not _BRIDGE_STATE_TOPIC.fullmatch(topic):
-        raise MqttError(MqttReasonCode.NOT_AUTHORIZED, f"clients may not publish to {level} topics")
+        raise MqttError(
+            MqttReasonCode.NOT_AUTHORIZED, f"clients may not publish to {first_level} topics"
+        )
     properties: dict[str, Any] = {"qos": flags >> 1 & 3, "client_id": client_id}
     envelope = Envelope(TOPIC_EXCHANGE, key_of_topic(topic), properties)
     if topic.startswith(QUEUE_REPLY_PREFIX):
@@ -92,20 +94,24 @@ def _copy_properties_to_envelope(envelope: Envelope, mqtt_properties: Properties
         _check_topic(topic)
         if _is_within_text_limit(TOPIC_REPLY_PREFIX + topic):
             properties["reply_to"] = TOPIC_REPLY_PREFIX + key_of_topic(topic)
-    if (data := mqtt_properties.get("correlation_data")) is not None:
-        if _is_within_text_limit(text := to_correlation_id(data)):
-            properties["correlation_id"] = text
+    if (correlation_data := mqtt_properties.get("correlation_data")) is not None:
+        if _is_within_text_limit(correlation_id := to_correlation_id(correlation_data)):
+            properties["correlation_id"] = correlation_id
         else:
-            headers[CORRELATION_HEADER] = data
+            headers[CORRELATION_HEADER] = correlation_data
     envelope.headers = headers or None
     # A record does not keep the order of more headers than SEPARATE_HEADERS_MAX.
-    mapped = to_mqtt_properties(envelope) if len(headers) <= SEPARATE_HEADERS_MAX else {}
-    if lost := {
+    round_trip_properties = (
+        to_mqtt_properties(envelope) if len(headers) <= SEPARATE_HEADERS_MAX else {}
+    )
+    if lost_properties := {
         name: mqtt_properties[name]
         for name in _FORWARDED_PROPERTIES
-        if mqtt_properties.get(name) != mapped.get(name)
+        if mqtt_properties.get(name) != round_trip_properties.get(name)
     }:
-        envelope.protocol_details = ORIGINAL_PREFIX + with_size_prefix(encode_properties(lost))
+        envelope.protocol_details = ORIGINAL_PREFIX + with_size_prefix(
+            encode_properties(lost_properties)
+        )
 
 
 def to_mqtt_properties(envelope: Envelope) -> Properties:
@@ -115,28 +121,35 @@ def to_mqtt_properties(envelope: Envelope) -> Properties:
     """
     properties = envelope.properties
     headers = dict(envelope.headers or {})
-    found = Properties()
+    mqtt_properties = Properties()
     if "content_type" in properties:
-        found["content_type"] = properties["content_type"]
+        mqtt_properties["content_type"] = properties["content_type"]
     if address := properties.get("reply_to"):
         exchange, key = parse_reply_address(address)
         topic = topic_of_key(key) if exchange else QUEUE_REPLY_PREFIX + quote(to_bytes(key))
-        found["response_topic"] = topic
-    if isinstance(data := headers.get(CORRELATION_HEADER), bytes) and len(data) <= 0xFFFF:
-        found["correlation_data"] = headers.pop(CORRELATION_HEADER)
+        mqtt_properties["response_topic"] = topic
+    if (
+        isinstance(correlation_data := headers.get(CORRELATION_HEADER), bytes)
+        and len(correlation_data) <= 0xFFFF
+    ):
+        mqtt_properties["correlation_data"] = headers.pop(CORRELATION_HEADER)
     elif "correlation_id" in properties:
-        found["correlation_data"] = to_correlation_data(properties["correlation_id"])
+        mqtt_properties["correlation_data"] = to_correlation_data(properties["correlation_id"])
     if headers:
-        found["user"] = [(name, header_text(value)) for name, value in headers.items()]
+        mqtt_properties["user"] = [(name, header_text(value)) for name, value in headers.items()]
     if envelope.protocol_details.startswith(ORIGINAL_PREFIX):
         with suppress(MqttError):  # Any producer can write the original.
-            kept = MqttPacketReader(
+            original_properties = MqttPacketReader(
                 envelope.protocol_details.removeprefix(ORIGINAL_PREFIX)
             ).read_properties(PUBLISH)
-            if "response_topic" in kept:
-                _check_topic(kept["response_topic"])
-            found |= {name: kept[name] for name in _FORWARDED_PROPERTIES if name in kept}
-    return found
+            if "response_topic" in original_properties:
+                _check_topic(original_properties["response_topic"])
+            mqtt_properties |= {
+                name: original_properties[name]
+                for name in _FORWARDED_PROPERTIES
+                if name in original_properties
+            }
+    return mqtt_properties
 
 
 def _check_topic(topic: str) -> None:

@@ -62,17 +62,17 @@ _PROPERTY_BY_NAME: Final = {
 _NONZERO_PROPERTIES: Final = ("subscription_identifier", "receive_maximum", "maximum_packet_size")
 
 
-def decode_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
-    """Decode the variable byte integer at `at`, and return its value and the position after it.
+def decode_varint(data: bytes | bytearray, position: int) -> tuple[int, int]:
+    """Decode the variable byte integer at `position`, and return its value and the position after it.
 
     If the integer has not arrived completely, return 0 and a position beyond the end of the data.
     """
     value = 0
-    for index, byte in enumerate(data[at : at + 4]):
+    for index, byte in enumerate(data[position : position + 4]):
         value |= (byte & 0x7F) << 7 * index
         if byte < 0x80:
-            return value, at + index + 1
-    if len(data) >= at + 4:
+            return value, position + index + 1
+    if len(data) >= position + 4:
         raise malformed_error("a variable byte integer is longer than four bytes")
     return 0, len(data) + 1
 
@@ -97,9 +97,9 @@ class MqttPacketReader:
             raise malformed_error(
                 f"a field needs {size} bytes, but only {self.remaining_bytes} remain"
             )
-        at = len(self._data) - self.remaining_bytes
+        position = len(self._data) - self.remaining_bytes
         self.remaining_bytes -= size
-        return self._data[at : at + size]
+        return self._data[position : position + size]
 
     def read_field(self, kind: int | str) -> Any:
         """Read the next field.
@@ -111,8 +111,10 @@ class MqttPacketReader:
         if kind == "pair":
             return self.read_field("text"), self.read_field("text")
         if kind == "varint":
-            value, end = decode_varint(self._data, at := len(self._data) - self.remaining_bytes)
-            if self.read_bytes(end - at) != encode_varint(value):
+            value, end = decode_varint(
+                self._data, position := len(self._data) - self.remaining_bytes
+            )
+            if self.read_bytes(end - position) != encode_varint(value):
                 raise malformed_error(
                     f"the variable byte integer {value} has more bytes than it needs"
                 )
@@ -123,22 +125,26 @@ class MqttPacketReader:
     def read_properties(self, packet_type: int) -> Properties:
         """Read a length-prefixed MQTT 5 property list, and check that it suits this type of packet."""
         reader = MqttPacketReader(self.read_bytes(self.read_field("varint")))
-        found = Properties()
+        properties = Properties()
         while reader.remaining_bytes:
-            name, kind, places = PROPERTIES.get(key := reader.read_field(1), ("", "", ()))
-            if packet_type not in places:
-                raise malformed_error(f"the property {key:#04x} is not allowed in this packet")
+            name, kind, allowed_packet_types = PROPERTIES.get(
+                property_id := reader.read_field(1), ("", "", ())
+            )
+            if packet_type not in allowed_packet_types:
+                raise malformed_error(
+                    f"the property {property_id:#04x} is not allowed in this packet"
+                )
             value = reader.read_field(kind)
             if name == "user":
-                found.setdefault(name, []).append(value)
-                check_item_count("user properties", len(found[name]))
-            elif name in found:
+                properties.setdefault(name, []).append(value)
+                check_item_count("user properties", len(properties[name]))
+            elif name in properties:
                 raise protocol_error(f"the property {name} occurs twice")
             elif (kind == 1 and value > 1) or (not value and name in _NONZERO_PROPERTIES):
                 raise protocol_error(f"the property {name} must not be {value}")
             else:
-                found[name] = value
-        return found
+                properties[name] = value
+        return properties
 
     def check_no_bytes_left(self) -> None:
         """Raise MqttError if any bytes remain after the packet's last field."""
@@ -146,12 +152,12 @@ class MqttPacketReader:
             raise malformed_error(f"a packet has {self.remaining_bytes} bytes after its last field")
 
 
-def check_item_count(what: str, count: int) -> None:
+def check_item_count(item_name: str, count: int) -> None:
     """Raise MqttError if a packet has more than ITEMS_PER_PACKET_MAX user properties or filters."""
     if count > ITEMS_PER_PACKET_MAX:
         raise MqttError(
             MqttReasonCode.PACKET_TOO_LARGE,
-            f"a packet may have at most {ITEMS_PER_PACKET_MAX:,} {what}",
+            f"a packet may have at most {ITEMS_PER_PACKET_MAX:,} {item_name}",
         )
 
 
@@ -182,9 +188,9 @@ def encode_properties(properties: Properties) -> bytes:
     """Encode MQTT 5 properties, without the length prefix that precedes them in a packet."""
     parts = []
     for name, value in properties.items():
-        key, kind = _PROPERTY_BY_NAME[name]
-        for each in value if isinstance(value, list) else [value]:
-            parts += [key, encode_field(kind, each)]
+        property_id, kind = _PROPERTY_BY_NAME[name]
+        for single_value in value if isinstance(value, list) else [value]:
+            parts += [property_id, encode_field(kind, single_value)]
     return b"".join(parts)
 
 
@@ -200,9 +206,12 @@ def encode_packet(packet_type: int, fields: bytes) -> bytes:
     )
 
 
-def iter_complete_packets(data: bytearray, at: int = 0) -> Iterator[tuple[int, int, int]]:
-    """Yield (first byte, body start, body end) for each complete packet in `data` from position `at`."""
-    while at < len(data):
-        first, (size, start) = data[at], decode_varint(data, at + 1)
-        if (at := start + size) <= len(data):
-            yield first, start, at
+def iter_complete_packets(data: bytearray, position: int = 0) -> Iterator[tuple[int, int, int]]:
+    """Yield (first byte, body start, body end) for each complete packet in `data` from `position`."""
+    while position < len(data):
+        first_byte, (remaining_length, body_start) = (
+            data[position],
+            decode_varint(data, position + 1),
+        )
+        if (position := body_start + remaining_length) <= len(data):
+            yield first_byte, body_start, position

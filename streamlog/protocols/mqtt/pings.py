@@ -61,17 +61,19 @@ class PingResponder:
         if self._current_packet_wait_ms <= SWEEP_INTERVAL_MS or self._output.is_full:
             return
         buffer = self._stream.buffer
-        count = 0
-        consumed = self._stream.received_bytes - len(buffer)
-        unseen = packets.iter_complete_packets(buffer, max(0, self._answered_up_to_byte - consumed))
+        packet_count = 0
+        consumed_bytes = self._stream.received_bytes - len(buffer)
+        unseen_packets = packets.iter_complete_packets(
+            buffer, max(0, self._answered_up_to_byte - consumed_bytes)
+        )
         with suppress(MqttError):  # A malformed packet is refused when its turn comes.
-            for first, start, stop in islice(unseen, PACKETS_PER_SWEEP):
-                self._answered_up_to_byte = consumed + stop
-                count = count + 1
-                if first == packets.PINGREQ << 4 and start == stop:
+            for first_byte, body_start, body_end in islice(unseen_packets, PACKETS_PER_SWEEP):
+                self._answered_up_to_byte = consumed_bytes + body_end
+                packet_count = packet_count + 1
+                if first_byte == packets.PINGREQ << 4 and body_start == body_end:
                     self._output.add(_PINGRESP)
         # A client that keeps publishing has its pings behind input that the node does not read yet.
-        may_hide_ping = self._stream.is_paused or count == PACKETS_PER_SWEEP
+        may_hide_ping = self._stream.is_paused or packet_count == PACKETS_PER_SWEEP
         if (
             may_hide_ping
             and self._unsolicited_pingresp_interval_ms

@@ -100,44 +100,44 @@ class MqttPublisher:
         """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
         is_v5 = self._encoder.version == 5
         qos = flags >> 1 & 3
-        order = self._response_sequencer
+        sequencer = self._response_sequencer
         topic, packet_id, properties, body = split_publish(flags, data, self._encoder.version)
         topic, decoded_properties = (
             self._resolve_topic_alias(topic, properties) if properties else (topic, {})
         )
         if qos:
-            order.request_count += 1
+            sequencer.request_count += 1
             is_full = (
                 is_v5
                 and len(self._unconfirmed_qos1_messages) + len(self._unreleased_packet_ids)
                 >= RECEIVE_MAX
             )
             if is_full and (qos == 1 or packet_id not in self._unreleased_packet_ids):
-                why = (
+                error_message = (
                     f"the client has more than {RECEIVE_MAX:,} messages in flight (Receive Maximum)"
                 )
-                raise MqttError(MqttReasonCode.RECEIVE_MAXIMUM_EXCEEDED, why)
-        key = (self._client_id, flags & 7, topic, properties)
+                raise MqttError(MqttReasonCode.RECEIVE_MAXIMUM_EXCEEDED, error_message)
+        cache_key = (self._client_id, flags & 7, topic, properties)
         publisher = self._client.publisher
         try:
-            if (envelope := self._node_state.envelope_cache.get(key)) is None:
+            if (envelope := self._node_state.envelope_cache.get(cache_key)) is None:
                 envelope = to_envelope(
                     self._client_id, flags, decode_text(topic), decoded_properties
                 )
                 self._node_state.envelope_cache.put_if_small(
-                    key, envelope, len(topic) + len(properties)
+                    cache_key, envelope, len(topic) + len(properties)
                 )
             if qos == 2:
-                self._publish_exactly_once(order.request_count, packet_id, envelope, body)
+                self._publish_exactly_once(sequencer.request_count, packet_id, envelope, body)
                 return None
             if qos and flags & DUP:
                 return self._publish_resent_qos1_message(
-                    order.request_count, packet_id, envelope, body
+                    sequencer.request_count, packet_id, envelope, body
                 )
             code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
             if qos:
                 self._unconfirmed_qos1_messages[publisher.published_count] = (
-                    order.request_count,
+                    sequencer.request_count,
                     packet_id,
                     code,
                 )
@@ -147,7 +147,9 @@ class MqttPublisher:
                 MqttReasonCode.PROTOCOL_ERROR,
             ):
                 raise
-            self._refuse_message(qos, order.request_count, packet_id, refusal.with_traceback(None))
+            self._refuse_message(
+                qos, sequencer.request_count, packet_id, refusal.with_traceback(None)
+            )
         return None
 
     async def _publish_resent_qos1_message(
@@ -161,22 +163,26 @@ class MqttPublisher:
         else:
             self._unconfirmed_qos1_messages[publisher.published_count] = position, packet_id, code
 
-    def _resolve_topic_alias(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
+    def _resolve_topic_alias(
+        self, topic: bytes, encoded_properties: bytes
+    ) -> tuple[bytes, Properties]:
         """Decode a PUBLISH's properties, and return its real topic together with them.
 
         If the packet has a topic alias, this records the alias or looks the topic up by it.
         """
         cache = self._node_state.property_cache
-        decoded_properties = cache.get(data) or cache.put_if_small(
-            data, MqttPacketReader(data).read_properties(PUBLISH), len(data)
+        decoded_properties = cache.get(encoded_properties) or cache.put_if_small(
+            encoded_properties,
+            MqttPacketReader(encoded_properties).read_properties(PUBLISH),
+            len(encoded_properties),
         )
         if "subscription_identifier" in decoded_properties:
             raise protocol_error("a client's PUBLISH must not have a subscription identifier")
         if (alias := decoded_properties.get("topic_alias")) is None:
             return topic, decoded_properties
         if not 1 <= alias <= TOPIC_ALIASES_MAX:
-            why = f"the topic alias is {alias}, and must be from 1 to {TOPIC_ALIASES_MAX}"
-            raise MqttError(MqttReasonCode.TOPIC_ALIAS_INVALID, why)
+            error_message = f"the topic alias is {alias}, and must be from 1 to {TOPIC_ALIASES_MAX}"
+            raise MqttError(MqttReasonCode.TOPIC_ALIAS_INVALID, error_message)
         if len(topic) > _ALIASED_TOPIC_BYTES_MAX:
             raise MqttError(
                 MqttReasonCode.TOPIC_NAME_INVALID, f"a topic of {len(topic):,} bytes is too long"
@@ -239,21 +245,23 @@ class MqttPublisher:
         sends the message again. A rejected QoS 0 message is only counted and logged.
         """
         code = error.code
-        why = str(error)
+        error_message = str(error)
         call = self._call
         self._node_state.resources.count_refusal("MQTT/Publish", code.name)
         if qos and (self._encoder.version < 5 or code in _TEMPORARY_CODES):
-            self._end_connection(MqttError(code, f"a QoS {qos} message was refused: {why}"))
+            self._end_connection(
+                MqttError(code, f"a QoS {qos} message was refused: {error_message}")
+            )
             return
         if qos:
             self._unreleased_packet_ids.pop(packet_id, None)
             code = code if code in CLIENT_REASON_CODES[PUBACK] else MqttReasonCode.UNSPECIFIED_ERROR
-            kind = PUBACK if qos == 1 else PUBREC
+            packet_type = PUBACK if qos == 1 else PUBREC
             self._response_sequencer.send_in_order(
-                position, self._encoder.encode_ack(kind, packet_id, code, why)
+                position, self._encoder.encode_ack(packet_type, packet_id, code, error_message)
             )
         if self._node_state.connections.may_log(call, code.name):
             _LOG.warning(
                 "mqtt_message_refused",
-                extra={"peer": call.peer, "client_id": self._client_id, "reason": why},
+                extra={"peer": call.peer, "client_id": self._client_id, "reason": error_message},
             )

@@ -64,15 +64,15 @@ class ConnectPacket:
 
 def read_protocol_version(reader: MqttPacketReader) -> tuple[int, bool]:
     """Read the start of a CONNECT. Return the protocol level, and whether the client is a bridge."""
-    name = reader.read_field("text")
-    byte = int(reader.read_field(1))
-    level = byte & ~_BRIDGE_FLAG
-    if name not in ("MQTT", "MQIsdp"):
-        raise malformed_error(f"the protocol name is {name[:20]!a}, and must be MQTT")
-    if level not in VERSION_NAMES or (level == 3) != (name == "MQIsdp"):
-        why = f"level {byte} of {name} is not supported; use one of {', '.join(VERSION_NAMES.values())}"
-        raise MqttError(MqttReasonCode.UNSUPPORTED_PROTOCOL_VERSION, why)
-    return level, byte != level
+    protocol_name = reader.read_field("text")
+    level_byte = int(reader.read_field(1))
+    level = level_byte & ~_BRIDGE_FLAG
+    if protocol_name not in ("MQTT", "MQIsdp"):
+        raise malformed_error(f"the protocol name is {protocol_name[:20]!a}, and must be MQTT")
+    if level not in VERSION_NAMES or (level == 3) != (protocol_name == "MQIsdp"):
+        error_message = f"level {level_byte} of {protocol_name} is not supported; use one of {', '.join(VERSION_NAMES.values())}"
+        raise MqttError(MqttReasonCode.UNSUPPORTED_PROTOCOL_VERSION, error_message)
+    return level, level_byte != level
 
 
 def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
@@ -101,14 +101,16 @@ def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
 def check_connect(connect: ConnectPacket, version: int) -> None:
     """Raise MqttError if a CONNECT asks for enhanced authentication, or has an invalid client id."""
     if "authentication_method" in connect.properties:
-        why = "enhanced authentication is not supported; send a password or a token as the password"
-        raise MqttError(MqttReasonCode.BAD_AUTHENTICATION_METHOD, why)
+        error_message = (
+            "enhanced authentication is not supported; send a password or a token as the password"
+        )
+        raise MqttError(MqttReasonCode.BAD_AUTHENTICATION_METHOD, error_message)
     if "authentication_data" in connect.properties:
         raise protocol_error("CONNECT has authentication data, but no authentication method")
-    least = 0 if version == 5 or (version == 4 and connect.clean_start) else 1
-    if not least <= (size := len(connect.client_id.encode())) <= NAME_BYTES_MAX:
-        why = f"the client id has {size} bytes, and this session needs {least} to {NAME_BYTES_MAX}"
-        raise MqttError(MqttReasonCode.CLIENT_IDENTIFIER_NOT_VALID, why)
+    min_bytes = 0 if version == 5 or (version == 4 and connect.clean_start) else 1
+    if not min_bytes <= (size := len(connect.client_id.encode())) <= NAME_BYTES_MAX:
+        error_message = f"the client id has {size} bytes, and this session needs {min_bytes} to {NAME_BYTES_MAX}"
+        raise MqttError(MqttReasonCode.CLIENT_IDENTIFIER_NOT_VALID, error_message)
 
 
 def split_publish(flags: int, data: bytes, version: int) -> tuple[bytes, int, bytes, bytes]:
@@ -119,17 +121,26 @@ def split_publish(flags: int, data: bytes, version: int) -> tuple[bytes, int, by
     if flags & 6 == 6 or flags & 14 == packets.DUP:
         raise malformed_error("a PUBLISH has QoS 3, or has QoS 0 and the DUP flag")
     topic_end = 2 + int.from_bytes(data[:2])
-    end = id_end = topic_end + 2 if flags & 6 else topic_end
+    properties_end = packet_id_end = topic_end + 2 if flags & 6 else topic_end
     if version == 5:
-        end = id_end + 1 if data[id_end : id_end + 1] == b"\0" else sum(decode_varint(data, id_end))
-    if end > len(data):
+        properties_end = (
+            packet_id_end + 1
+            if data[packet_id_end : packet_id_end + 1] == b"\0"
+            else sum(decode_varint(data, packet_id_end))
+        )
+    if properties_end > len(data):
         raise malformed_error("a PUBLISH ends within its topic, packet identifier or properties")
-    if end - id_end > FIELDS_BYTES_MAX:
-        why = f"the properties have {end - id_end:,} bytes, and the limit is {FIELDS_BYTES_MAX:,}"
-        raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, why)
-    if not (packet_id := int.from_bytes(data[topic_end:id_end])) and flags & 6:
+    if properties_end - packet_id_end > FIELDS_BYTES_MAX:
+        error_message = f"the properties have {properties_end - packet_id_end:,} bytes, and the limit is {FIELDS_BYTES_MAX:,}"
+        raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, error_message)
+    if not (packet_id := int.from_bytes(data[topic_end:packet_id_end])) and flags & 6:
         raise protocol_error("a packet identifier must not be 0")
-    return data[2:topic_end], packet_id, data[id_end:end] if end > id_end + 1 else b"", data[end:]
+    return (
+        data[2:topic_end],
+        packet_id,
+        data[packet_id_end:properties_end] if properties_end > packet_id_end + 1 else b"",
+        data[properties_end:],
+    )
 
 
 def decode_packet_id(data: bytes) -> int:
@@ -189,28 +200,30 @@ def with_bridge_options(topic_filter: SubscribeOptions) -> SubscribeOptions:
     return topic_filter._replace(no_local=not topic_filter.group, retain_as_published=True)
 
 
-def _parse_filter(text: str, options: int, identifier: int) -> SubscribeOptions | MqttError:
+def _parse_filter(topic_filter: str, options: int, identifier: int) -> SubscribeOptions | MqttError:
     qos = options & 3
     no_local = bool(options & 4)
     retain_handling = options >> 4
-    group = ""
+    share_name = ""
     if 3 in (qos, retain_handling):
         raise protocol_error("the QoS and the retain handling of a subscription must be 0, 1 or 2")
-    if text.startswith("$share/"):
-        group, _, text = text.removeprefix("$share/").partition("/")
-        if not (group and text) or "+" in group or "#" in group:
+    if topic_filter.startswith("$share/"):
+        share_name, _, topic_filter = topic_filter.removeprefix("$share/").partition("/")
+        if not (share_name and topic_filter) or "+" in share_name or "#" in share_name:
             raise malformed_error(
                 "a shared subscription is $share/NAME/FILTER, without + or # in NAME"
             )
         if no_local:
             raise protocol_error("a shared subscription must not have the option No Local")
-    if (size := max(len(text.encode()), len(group.encode()))) > NAME_BYTES_MAX:
-        why = f"a topic filter or share name has {size:,} bytes, and the limit is {NAME_BYTES_MAX}"
-        return MqttError(MqttReasonCode.TOPIC_FILTER_INVALID, why)
+    if (size := max(len(topic_filter.encode()), len(share_name.encode()))) > NAME_BYTES_MAX:
+        error_message = (
+            f"a topic filter or share name has {size:,} bytes, and the limit is {NAME_BYTES_MAX}"
+        )
+        return MqttError(MqttReasonCode.TOPIC_FILTER_INVALID, error_message)
     try:
-        pattern = pattern_of_filter(text)
+        pattern = pattern_of_filter(topic_filter)
     except StreamlogError as error:
         raise malformed_error(error.message) from error
     return SubscribeOptions(
-        pattern, group, qos, no_local, bool(options & 8), retain_handling, identifier
+        pattern, share_name, qos, no_local, bool(options & 8), retain_handling, identifier
     )

@@ -71,13 +71,15 @@ class AccessService:
 
         The entries are sorted by key, and paged as in AIP-158.
         """
-        size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
-        after = decode_token(request.page_token, "DescribeAccess") or ""
+        page_size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
+        last_listed_key = decode_token(request.page_token, "DescribeAccess") or ""
         entries = self._access_entries
-        rest = sorted(key for key in entries if key > after)
+        remaining_keys = sorted(key for key in entries if key > last_listed_key)
         return pb.DescribeAccessResponse(
-            entries=_to_proto_without_secrets(entries[key] for key in rest[:size]),
-            next_page_token=encode_token(rest[size - 1]) if len(rest) > size else "",
+            entries=_to_proto_without_secrets(entries[key] for key in remaining_keys[:page_size]),
+            next_page_token=encode_token(remaining_keys[page_size - 1])
+            if len(remaining_keys) > page_size
+            else "",
         )
 
     async def alter_access(
@@ -87,35 +89,45 @@ class AccessService:
 
         The response lists the nodes that have not confirmed the change. It is in force on all others.
         """
-        if not 1 <= (count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
+        if not 1 <= (entry_count := len(request.put) + len(request.remove)) <= ENTRIES_PER_CALL_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"{count} entries in one call, 1 to {ENTRIES_PER_CALL_MAX} are allowed",
+                f"{entry_count} entries in one call, 1 to {ENTRIES_PER_CALL_MAX} are allowed",
             )
         try:
-            put, remove = entries_from_proto(request.put), entries_from_proto(request.remove)
+            entries_to_put, entries_to_remove = (
+                entries_from_proto(request.put),
+                entries_from_proto(request.remove),
+            )
         except ValueError as error:
             raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from None
-        command = AlterAccess(put, remove, request.replace_users, request.validate_only)
+        command = AlterAccess(
+            entries_to_put, entries_to_remove, request.replace_users, request.validate_only
+        )
         command = replace(command, merge_credentials=request.merge_credentials)
         if isinstance(call.permit, UserPermit) and not request.force:
             identity = call.permit.identity
             command = replace(command, caller=identity.user, caller_roles=identity.given_roles)
         change, offset = await self._cluster.operations.alter_access(command)
-        behind = [] if request.validate_only else await self._cluster.await_metadata(offset)
+        unconfirmed_node_ids = (
+            [] if request.validate_only else await self._cluster.await_metadata(offset)
+        )
         return pb.AlterAccessResponse(
             added=_to_proto_without_secrets(change.added),
             removed=_to_proto_without_secrets(change.removed),
-            unconfirmed_node_ids=behind,
+            unconfirmed_node_ids=unconfirmed_node_ids,
         )
 
     async def check_access(self, request: pb.CheckAccessRequest) -> pb.CheckAccessResponse:
         """Return which operations would be allowed on a resource, and why."""
         if int(request.resource_type) not in OPERATIONS_BY_RESOURCE_TYPE:
-            allowed = ", ".join(f"{each.value} ({each.name.lower()})" for each in ResourceType)
+            allowed_types = ", ".join(
+                f"{resource_type.value} ({resource_type.name.lower()})"
+                for resource_type in ResourceType
+            )
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"resource_type is {request.resource_type}, it must be one of {allowed}",
+                f"resource_type is {request.resource_type}, it must be one of {allowed_types}",
             )
         resource_type = ResourceType(request.resource_type)
         policy = self._view.policy
@@ -130,8 +142,10 @@ class AccessService:
             )
             for operation in OPERATIONS_BY_RESOURCE_TYPE[resource_type]
         )
-        listed = islice((each for each in decisions if user or each.acl), DECISIONS_MAX)
-        return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, listed))
+        listed_decisions = islice(
+            (decision for decision in decisions if user or decision.acl), DECISIONS_MAX
+        )
+        return pb.CheckAccessResponse(decisions=map(access_decision_to_proto, listed_decisions))
 
 
 def _to_proto_without_secrets(entries: Iterable[AccessEntry]) -> list[pb.AccessEntry]:

@@ -42,23 +42,23 @@ class MetadataService(CallerBoundService):
 
         Raises UNSUPPORTED_VERSION or INVALID_REQUEST.
         """
-        low = request.min_protocol_version
-        high = request.max_protocol_version
-        if not 1 <= low <= high:
+        min_version = request.min_protocol_version
+        max_version = request.max_protocol_version
+        if not 1 <= min_version <= max_version:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"protocol versions {low} to {high} are not a range that begins at 1 or above",
+                f"protocol versions {min_version} to {max_version} are not a range that begins at 1 or above",
             )
-        if low > PROTOCOL_VERSION:
+        if min_version > PROTOCOL_VERSION:
             raise StreamlogError(
                 Reason.UNSUPPORTED_VERSION,
-                f"the client speaks protocol versions {low} to {high}, this node 1 to "
+                f"the client speaks protocol versions {min_version} to {max_version}, this node 1 to "
                 f"{PROTOCOL_VERSION}",
             )
-        wanted = dict.fromkeys(request.features)
+        requested_features = dict.fromkeys(request.features)
         return log_service_pb2.HandshakeResponse(
-            protocol_version=min(high, PROTOCOL_VERSION),
-            features=[name for name in FEATURES if name in wanted],
+            protocol_version=min(max_version, PROTOCOL_VERSION),
+            features=[name for name in FEATURES if name in requested_features],
             cluster_id=format(self._view.cluster_id, "032x"),
             node_id=self._node_id,
             server_software=SOFTWARE,
@@ -82,8 +82,10 @@ class MetadataService(CallerBoundService):
                 "are allowed",
             )
         if request.all_topics:
-            seen = (topic for topic in self._view.topics() if self.permit.allows(topic.name))
-            topics = [self.topic_metadata(topic) for topic in seen]
+            visible_topics = (
+                topic for topic in self._view.topics() if self.permit.allows(topic.name)
+            )
+            topics = [self.topic_metadata(topic) for topic in visible_topics]
         else:
             topics = [self._topic_or_error(name) for name in request.topics]
         return log_service_pb2.GetMetadataResponse(
@@ -108,9 +110,9 @@ class MetadataService(CallerBoundService):
         except StreamlogError as error:
             return log_service_pb2.TopicMetadata(name=name, error=to_proto(error))
 
-    def _cap_batch_bytes(self, allowed: int) -> int:
-        """Return the batch size limit `allowed`, capped at the node's limit for one gRPC message."""
-        return min(allowed, self._settings.current.message_bytes)
+    def _cap_batch_bytes(self, limit_bytes: int) -> int:
+        """Return the batch size limit `limit_bytes`, capped at the node's limit for one gRPC message."""
+        return min(limit_bytes, self._settings.current.message_bytes)
 
     def topic_metadata(self, topic: Topic) -> log_service_pb2.TopicMetadata:
         """Describe a topic, with the leaders that this node knows."""
@@ -125,9 +127,9 @@ class MetadataService(CallerBoundService):
             dense_offsets=topic.slot_bits > 0,
             compacted=topic.config.is_compacted,
         )
-        live = self._host.live_nodes()
+        live_node_ids = self._host.live_nodes()
         for number, partition in enumerate(topic.partitions):
-            leader = known_leader(self._host, self._node_id, partition.group_id, live)
+            leader = known_leader(self._host, self._node_id, partition.group_id, live_node_ids)
             message.partitions.add(
                 partition=number,
                 leader_node_id=0 if leader is None else leader.node_id,
@@ -140,14 +142,14 @@ class MetadataService(CallerBoundService):
         return message
 
     def _describe_nodes(self) -> list[log_service_pb2.Node]:
-        live = self._host.live_nodes()
+        live_node_ids = self._host.live_nodes()
         return [
             log_service_pb2.Node(
                 node_id=node.node_id,
                 address=node.address_for_listener(self.listener),
                 rack=node.rack,
                 host=node.host,
-                live=node.node_id in live,
+                live=node.node_id in live_node_ids,
                 controller=node.controller,
                 condition=NODE_CONDITION_TO_PROTO[node.condition],
                 replacement_node_id=node.replacement,
@@ -157,8 +159,8 @@ class MetadataService(CallerBoundService):
 
     def describe_cluster(self) -> admin_service_pb2.DescribeClusterResponse:
         """Return the nodes and the cluster's totals, for operators."""
-        live = self._host.live_nodes()
-        leader = known_leader(self._host, self._node_id, METADATA_GROUP, live)
+        live_node_ids = self._host.live_nodes()
+        leader = known_leader(self._host, self._node_id, METADATA_GROUP, live_node_ids)
         topics = self._view.topics()
         partitions = [partition for topic in topics for partition in topic.partitions]
         state = self._view.state
@@ -169,7 +171,7 @@ class MetadataService(CallerBoundService):
             topic_count=len(topics),
             partition_count=len(partitions),
             leaderless_partition_count=sum(
-                known_leader(self._host, self._node_id, partition.group_id, live) is None
+                known_leader(self._host, self._node_id, partition.group_id, live_node_ids) is None
                 for partition in partitions
             ),
             metadata_voter_node_ids=self._metadata_voters(),

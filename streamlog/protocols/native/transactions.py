@@ -77,11 +77,16 @@ class TransactionService:
     async def _init_transactions(
         self, call: IncomingCall, request: pb.InitTransactionsRequest
     ) -> pb.InitTransactionsResponse:
-        name = request.transactional_id
+        transactional_id = request.transactional_id
         user = call.principal.user
-        resumes = _producer_from_proto(request.resumes) if request.HasField("resumes") else None
+        resumed_producer = (
+            _producer_from_proto(request.resumes) if request.HasField("resumes") else None
+        )
         producer = await self._transaction_coordinator_routing.for_listener(call.listener).call(
-            name, lambda at: at.init_producer(name, request.timeout_ms, user, resumes)
+            transactional_id,
+            lambda coordinator: coordinator.init_producer(
+                transactional_id, request.timeout_ms, user, resumed_producer
+            ),
         )
         return pb.InitTransactionsResponse(next=_epoch_to_proto(producer))
 
@@ -95,8 +100,8 @@ class TransactionService:
         caller = ClassicCaller(
             GroupName(request.group), MemberId(request.member_id), generation=epoch
         )
-        groups = self._group_coordinator_routing.for_listener(call.listener)
-        found = await groups.find_coordinator(request.group)
+        group_coordinators = self._group_coordinator_routing.for_listener(call.listener)
+        located_coordinator = await group_coordinators.find_coordinator(request.group)
         command = StageOffsets(
             caller,
             tuple(offsets_from_proto(request.offsets)),
@@ -105,19 +110,21 @@ class TransactionService:
             call.principal.user,
         )
         try:
-            await self._transactional_writes.stage_offsets(found, writer, command)
+            await self._transactional_writes.stage_offsets(located_coordinator, writer, command)
         except Exception as error:
-            raise groups.translate_error(found, error) from error
+            raise group_coordinators.translate_error(located_coordinator, error) from error
         return pb.StageOffsetsResponse()
 
     async def _end_transaction(
         self, call: IncomingCall, request: pb.EndTransactionRequest
     ) -> pb.EndTransactionResponse:
-        name = request.transactional_id
+        transactional_id = request.transactional_id
         producer = _required_producer(request)
         successor = await self._transaction_coordinator_routing.for_listener(call.listener).call(
-            name,
-            lambda at: at.end_transaction(name, producer, commit=request.commit, new_epoch=True),
+            transactional_id,
+            lambda coordinator: coordinator.end_transaction(
+                transactional_id, producer, commit=request.commit, new_epoch=True
+            ),
         )
         # A producer that was replaced still learns its outcome, but gets no other epoch.
         return pb.EndTransactionResponse(
@@ -127,15 +134,15 @@ class TransactionService:
 
 def _required_producer(request: pb.StageOffsetsRequest | pb.EndTransactionRequest) -> Producer:
     if not request.HasField("epoch"):
-        why = "the request has no epoch: give the one that the coordinator returned last"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = "the request has no epoch: give the one that the coordinator returned last"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return _producer_from_proto(request.epoch)
 
 
 def _producer_from_proto(epoch: pb.TransactionEpoch) -> Producer:
     if epoch.producer_epoch > EPOCH_MAX:
-        why = f"producer_epoch is {epoch.producer_epoch}, it must be 0 to {EPOCH_MAX}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"producer_epoch is {epoch.producer_epoch}, it must be 0 to {EPOCH_MAX}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     return Producer(epoch.producer_id, epoch.producer_epoch)
 
 

@@ -43,15 +43,17 @@ _LOG = logging.getLogger(__name__)
 
 def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
     """Return the service that handles each connection to a node's NATS listeners."""
-    plain = create_connection_service(
+    base_service = create_connection_service(
         SERVICE, partial(NatsConnection, resources), resources, connections
     )
-    return replace(plain, before_tls=partial(_encode_info, resources))
+    return replace(base_service, before_tls=partial(_encode_info, resources))
 
 
-def _encode_info(resources: MessagingResources, listener_name: str, **more: object) -> bytes:
+def _encode_info(
+    resources: MessagingResources, listener_name: str, **extra_fields: object
+) -> bytes:
     config = resources.settings.current
-    listener = next(each for each in config.listeners if each.name == listener_name)
+    listener = next(candidate for candidate in config.listeners if candidate.name == listener_name)
     protocol = PROTOCOLS[listener.protocol]
     name = f"streamlog-{config.node_id}"
     fields = {
@@ -74,7 +76,9 @@ def _encode_info(resources: MessagingResources, listener_name: str, **more: obje
         and len(urls := resources.sessions.listener_addresses(listener_name)) > 1
     ):
         fields["connect_urls"] = urls
-    present_fields = {name: value for name, value in (fields | more).items() if value is not False}
+    present_fields = {
+        name: value for name, value in (fields | extra_fields).items() if value is not False
+    }
     return f"INFO {json.dumps(present_fields, separators=(',', ':'))}\r\n".encode()
 
 
@@ -94,10 +98,14 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
     async def _serve(self) -> None:
         buffer = self._stream.buffer
         work = 0
-        name = self.call.listener
-        listener = next(e for e in self._resources.settings.current.listeners if e.name == name)
+        listener_name = self.call.listener
+        listener = next(
+            candidate
+            for candidate in self._resources.settings.current.listeners
+            if candidate.name == listener_name
+        )
         if not PROTOCOLS[listener.protocol].has_tls:  # Otherwise it came before the handshake.
-            self._output.add(_encode_info(self._resources, name))
+            self._output.add(_encode_info(self._resources, listener_name))
         while self._close_reason is None:
             while (operation := wire.peek_operation(buffer)) is None:
                 if not await self._wait_for_bytes(len(buffer) + 1):
@@ -114,9 +122,9 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
                 work = 0
                 await asyncio.sleep(0)
 
-    async def _handle_connect(self, first: NatsOperation) -> NatsPubSub:
-        if first.name == b"CONNECT":
-            self._options = NatsConnectOptions.from_json(*first.arguments)
+    async def _handle_connect(self, first_operation: NatsOperation) -> NatsPubSub:
+        if first_operation.name == b"CONNECT":
+            self._options = NatsConnectOptions.from_json(*first_operation.arguments)
         options = self._options
         self.must_log_in = True
         name = options.name[:NAME_BYTES_MAX]
@@ -211,11 +219,11 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
 
     def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
         self._announce_nodes_if_changed()
-        before = self._unanswered_pings
+        previous_ping_count = self._unanswered_pings
         self._unanswered_pings = int(client_ms // PING_INTERVAL_MS)
         if self._unanswered_pings > UNANSWERED_PINGS_MAX:
             self.end(NatsError("Stale Connection"))
-        elif self._unanswered_pings > before:
+        elif self._unanswered_pings > previous_ping_count:
             self._output.add(b"PING\r\n")
 
     def log_closed(self, reason: str) -> None:

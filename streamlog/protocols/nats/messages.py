@@ -33,13 +33,13 @@ def subject_to_key(subject: bytes) -> str:
     """Convert a NATS subject to a routing key. This escapes `#`, a wildcard in binding keys."""
     if "#" not in (text := to_text(subject)):
         return text
-    return ".".join(_LITERAL_HASH if each == "#" else each for each in text.split("."))
+    return ".".join(_LITERAL_HASH if word == "#" else word for word in text.split("."))
 
 
 def key_to_subject(key: str) -> bytes:
     """Convert a routing key to a NATS subject, with "_" for white space and for empty tokens."""
     if _LITERAL_HASH in key:
-        key = ".".join("#" if each == _LITERAL_HASH else each for each in key.split("."))
+        key = ".".join("#" if token == _LITERAL_HASH else token for token in key.split("."))
     return _INVALID_IN_SUBJECT.sub("_", key).encode(errors="replace")
 
 
@@ -98,16 +98,18 @@ def encode_headers(envelope: Envelope) -> bytes:
     ):  # Like nats-server, this passes on any bytes.
         return envelope.protocol_details.removeprefix(ORIGINAL_PREFIX)
     properties = envelope.properties
-    found = {
-        name: properties[each] for name, each in _PROPERTY_BY_HEADER.items() if each in properties
+    headers = {
+        name: properties[property_name]
+        for name, property_name in _PROPERTY_BY_HEADER.items()
+        if property_name in properties
     }
-    if not (found := found | (envelope.headers or {})):
+    if not (headers := headers | (envelope.headers or {})):
         return b""
     lines = (
         f"{_INVALID_IN_HEADER_NAME.sub('_', name)}: {header_text(value)}".replace(
             "\r", " "
         ).replace("\n", " ")
-        for name, value in found.items()
+        for name, value in headers.items()
     )
     return "\r\n".join(("NATS/1.0", *lines, "\r\n")).encode(errors="replace")
 

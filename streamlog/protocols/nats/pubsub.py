@@ -78,11 +78,11 @@ class NatsPubSub:
             queue = f" using queue {_quoted(group)}" if group else ""
             raise _to_nats_error(error, f"Subscription to {_quoted(subject)}{queue}") from None
 
-    async def unsubscribe(self, sid: bytes, after: bytes) -> None:
-        """End a subscription now, or once it has received a total of `after` messages."""
+    async def unsubscribe(self, sid: bytes, max_messages: bytes) -> None:
+        """End a subscription now, or once it has received a total of `max_messages` messages."""
         await self._publisher.wait_until_stored()
         if (subscription := self._subscription_by_sid.get(sid)) is not None:
-            self._subscriber.unsubscribe(subscription, int(after or 0))
+            self._subscriber.unsubscribe(subscription, int(max_messages or 0))
             if subscription not in self._subscriber.subscriptions:
                 del self._subscription_by_sid[sid]
 
@@ -152,7 +152,8 @@ class NatsPubSub:
         if request.exchange and self._subscriber.has_receivers(request.routing_key):
             return True
         return any(
-            to.kind not in (LIVE, TOPIC) for to in self._publisher.authorize_and_route(request)
+            destination.kind not in (LIVE, TOPIC)
+            for destination in self._publisher.authorize_and_route(request)
         )
 
     def _send_server_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:

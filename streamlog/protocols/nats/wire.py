@@ -74,28 +74,30 @@ def peek_operation(buffer: bytearray) -> NatsOperation | None:
 
     Return None if its first line has not arrived completely.
     """
-    limit = CONNECT_BYTES_MAX if buffer.startswith((b"C", b"c")) else LINE_BYTES_MAX
-    if not (end := buffer.find(b"\n", 0, limit) + 1):
-        if len(buffer) >= limit:
-            raise NatsError("maximum control line exceeded", f"the limit is {limit:,} bytes")
+    limit_bytes = CONNECT_BYTES_MAX if buffer.startswith((b"C", b"c")) else LINE_BYTES_MAX
+    if not (line_end := buffer.find(b"\n", 0, limit_bytes) + 1):
+        if len(buffer) >= limit_bytes:
+            raise NatsError("maximum control line exceeded", f"the limit is {limit_bytes:,} bytes")
         return None
-    line = bytes(buffer[: end - 1])
-    name = start[0].upper() if (start := _OPERATION_NAME.match(line)) else b""
+    line = bytes(buffer[: line_end - 1])
+    name = name_match[0].upper() if (name_match := _OPERATION_NAME.match(line)) else b""
     if name not in _ARGUMENT_PATTERNS:
         raise NatsError(UNKNOWN_OPERATION, f"a line begins with {name[:10].decode()!r}")
-    if (found := _ARGUMENT_PATTERNS[name].fullmatch(line, len(name))) is None:
+    if (arguments_match := _ARGUMENT_PATTERNS[name].fullmatch(line, len(name))) is None:
         raise NatsError(UNKNOWN_OPERATION, f"the arguments of {name.decode()} are malformed")
-    arguments = found.groups(b"")
+    arguments = arguments_match.groups(b"")
     if not name.endswith(b"PUB"):
-        return NatsOperation(name, arguments, end, end, end)
+        return NatsOperation(name, arguments, line_end, line_end, line_end)
     header_bytes = int(arguments[2] or 0)
     size = int(arguments[3])
     if size > PAYLOAD_BYTES_MAX:
-        why = f"the message has {size:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
-        raise NatsError("Maximum Payload Violation", why)
+        error_message = f"the message has {size:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
+        raise NatsError("Maximum Payload Violation", error_message)
     if header_bytes > size:
         raise NatsError(UNKNOWN_OPERATION, "the headers are larger than the whole message")
-    return NatsOperation(name, arguments[:2], end, end + header_bytes, end + size + 2)
+    return NatsOperation(
+        name, arguments[:2], line_end, line_end + header_bytes, line_end + size + 2
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +124,7 @@ class NatsConnectOptions:
             fields = {**json.loads(data)}
         except (ValueError, TypeError, RecursionError):
             raise NatsError(UNKNOWN_OPERATION, "CONNECT needs a JSON object") from None
-        known: dict[str, Any] = {}
+        option_values: dict[str, Any] = {}
         for name, option in cls.__dataclass_fields__.items():
             if (value := fields.get("pass" if name == "password" else name)) is None:
                 continue
@@ -130,8 +132,10 @@ class NatsConnectOptions:
                 raise NatsError(
                     UNKNOWN_OPERATION, f"the option {name} must have the type {option.type}"
                 )
-            known[name] = value.encode(errors="replace").decode() if type(value) is str else value
-        if (options := cls(**known)).protocol not in (0, 1):
+            option_values[name] = (
+                value.encode(errors="replace").decode() if type(value) is str else value
+            )
+        if (options := cls(**option_values)).protocol not in (0, 1):
             raise NatsError("invalid client protocol")
         if options.no_responders and not options.headers:
             raise NatsError("no responders requires headers support")

@@ -73,12 +73,12 @@ def group_into_atomic_steps(
     and are committed as one transaction. Every other command is a step of its own.
     """
     steps: list[list[QueuedCommand]] = []
-    for joins, group in groupby(
-        commands, lambda c: c[0] == PUBLISH or table[c[0]].is_transactional
+    for can_share_step, group in groupby(
+        commands, lambda command: command[0] == PUBLISH or table[command[0]].is_transactional
     ):
-        run = list(group)
-        is_shared = joins and sum(name != PUBLISH for name, _ in run) > 1
-        steps += [run] if is_shared else [[each] for each in run]
+        adjacent_commands = list(group)
+        is_shared = can_share_step and sum(name != PUBLISH for name, _ in adjacent_commands) > 1
+        steps += [adjacent_commands] if is_shared else [[command] for command in adjacent_commands]
     return steps
 
 

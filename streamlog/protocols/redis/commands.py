@@ -141,13 +141,13 @@ def to_printable_text(word: bytes) -> str:
     return word[:128].decode(errors="backslashreplace")
 
 
-def decode_utf8(word: bytes, what: str) -> str:
-    """Decode an argument as UTF-8. Raises RedisError, in which `what` names the argument."""
+def decode_utf8(word: bytes, argument_name: str) -> str:
+    """Decode an argument as UTF-8. Raises RedisError, in which `argument_name` names the argument."""
     try:
         return word.decode()
     except UnicodeDecodeError:
         raise RedisError(
-            f"ERR the {what} '{to_printable_text(word)}' must be valid UTF-8"
+            f"ERR the {argument_name} '{to_printable_text(word)}' must be valid UTF-8"
         ) from None
 
 

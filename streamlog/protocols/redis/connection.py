@@ -101,17 +101,21 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         limits = resp.LIMITS_BEFORE_LOGIN if self.must_log_in else resp.LIMITS_AFTER_LOGIN
         await self._yield_to_event_loop_if_due()
         while True:
-            before = len(buffer)
+            previous_size_bytes = len(buffer)
             words = self._decoder.take_command(buffer, limits)
-            self._work_since_yield += before - (size := len(buffer))
+            self._work_since_yield += previous_size_bytes - (size_bytes := len(buffer))
             if words is not None:
                 return words
             # Small commands are never refused for memory.
-            if held_bytes := (size + self._decoder.held_bytes) // HOLD_STEP_BYTES * HOLD_STEP_BYTES:
+            if (
+                held_bytes := (size_bytes + self._decoder.held_bytes)
+                // HOLD_STEP_BYTES
+                * HOLD_STEP_BYTES
+            ):
                 self.held_memory.reserve(held_bytes)
             try:
                 await self._send_pending_replies()
-                if not await self._wait_for_bytes(size + 1):
+                if not await self._wait_for_bytes(size_bytes + 1):
                     raise HangUp
             finally:
                 self.held_memory.release(held_bytes)
@@ -174,12 +178,16 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     async def _send_pending_replies(self) -> None:
         """Wait for the pipelined commands to finish, and send their replies in order."""
-        pending = self._pending_replies
+        pending_replies = self._pending_replies
         self._pending_replies = []
         self._pipelined_argument_bytes = 0
-        for each in pending:
+        for pending_reply in pending_replies:
             try:
-                reply = await each.result() if isinstance(each, DeferredReply) else each
+                reply = (
+                    await pending_reply.result()
+                    if isinstance(pending_reply, DeferredReply)
+                    else pending_reply
+                )
             except (RedisError, StreamlogError) as error:
                 reply = RedisError.from_error(error)
             if self._close_reason is not None:  # A closed channel does not report refusals.
@@ -214,7 +222,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     @asynccontextmanager
     async def blocking(self, timeout_s: float) -> AsyncIterator[None]:
-        watching = self.session.core.tasks.start(
+        watch_task = self.session.core.tasks.start(
             self._watch_for_disconnect(), "watch a blocked Redis client"
         )
         timeout = asyncio.timeout(0 if self.is_in_exec else timeout_s or None)
@@ -225,8 +233,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             if not timeout.expired():
                 raise
         finally:
-            if watching is not None:
-                watching.cancel()
+            if watch_task is not None:
+                watch_task.cancel()
 
     async def _watch_for_disconnect(self) -> None:
         """End the connection if the client disconnects while a command is blocked."""
@@ -262,8 +270,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             )
             await self._yield_to_event_loop_if_due()
         self.bundle = None
-        errors = (each for each in replies if isinstance(each, RedisError))
-        failure = next((each for each in errors if each.code is not Reason.INVALID_REQUEST), None)
+        errors = (reply for reply in replies if isinstance(reply, RedisError))
+        failure = next(
+            (error for error in errors if error.code is not Reason.INVALID_REQUEST), None
+        )
         try:
             if failure is None:
                 await bundle.commit()

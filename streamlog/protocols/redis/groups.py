@@ -60,15 +60,15 @@ def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = 
     async def handler(client: RedisCommandContext, words: list[bytes]) -> Reply:
         try:
             return await run(client, words)
-        except GroupNotFound as missing:
-            await find_stream(client, missing.key, "look at")  # The key may be that of a list.
-            answer = no_key if no_key and not missing.has_stream else no_group
-            if isinstance(answer, int):
-                return answer
-            why = answer.format(
-                key=to_printable_text(missing.key), group=to_printable_text(missing.name)
+        except GroupNotFound as error:
+            await find_stream(client, error.key, "look at")  # The key may be that of a list.
+            reply = no_key if no_key and not error.has_stream else no_group
+            if isinstance(reply, int):
+                return reply
+            error_message = reply.format(
+                key=to_printable_text(error.key), group=to_printable_text(error.name)
             )
-            raise RedisError(why) from None
+            raise RedisError(error_message) from None
 
     return handler
 
@@ -81,10 +81,12 @@ def _consumer_group_handle(
     )
 
 
-def _bad_option_error(option: bytes, otherwise: str = SYNTAX_ERROR) -> RedisError:
+def _bad_option_error(option: bytes, fallback_message: str = SYNTAX_ERROR) -> RedisError:
     is_known = option.upper() in (b"ENTRIESREAD", b"FORCE", b"LASTID", b"CLAIM")
     return RedisError(
-        f"ERR the option {to_printable_text(option)} is not supported" if is_known else otherwise
+        f"ERR the option {to_printable_text(option)} is not supported"
+        if is_known
+        else fallback_message
     )
 
 
@@ -98,12 +100,12 @@ def _parse_last_delivered_id(word: bytes, options: list[bytes]) -> EntryId | Non
 
 
 async def _handle_xgroup_create(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    after = _parse_last_delivered_id(
-        words[2], [each for each in words[3:] if each.upper() != b"MKSTREAM"]
+    last_delivered_id = _parse_last_delivered_id(
+        words[2], [word for word in words[3:] if word.upper() != b"MKSTREAM"]
     )
     await find_stream(client, words[0], "take from")
     if not await _consumer_group_handle(client, *words[:2]).create(
-        after, makes_stream=len(words) > 3
+        last_delivered_id, makes_stream=len(words) > 3
     ):
         raise RedisError("BUSYGROUP Consumer Group name already exists")
     return OK
@@ -137,23 +139,25 @@ async def _open_group_reader(
     client: RedisCommandContext, consumer: bytes
 ) -> AsyncIterator[StreamGroupReader]:
     await client.session.guard.wait_for_quota(QuotaKind.FETCH)
-    reading = StreamGroupReader(
+    reader = StreamGroupReader(
         client.session.core, client.session.guard, consumer, client.held_memory.reserve
     )
     try:
-        yield reading
+        yield reader
     except BaseException as error:
-        if (returning := reading.return_entries()) and isinstance(error, Exception):
-            await asyncio.wait([returning], timeout=RETURN_ENTRIES_WAIT_S)
+        if (return_task := reader.return_entries()) and isinstance(error, Exception):
+            await asyncio.wait([return_task], timeout=RETURN_ENTRIES_WAIT_S)
         raise
     finally:
-        client.held_memory.release(reading.reserved_bytes)
+        client.held_memory.release(reader.reserved_bytes)
 
 
 def _entries_reply(entries: list[StreamEntry], *, ids_only: bool = False) -> Reply:
     if ids_only:
-        return [bytes(each.id) for each in entries]
-    return [entry_reply(each) if each.fields else [bytes(each.id), NULL_ARRAY] for each in entries]
+        return [bytes(entry.id) for entry in entries]
+    return [
+        entry_reply(entry) if entry.fields else [bytes(entry.id), NULL_ARRAY] for entry in entries
+    ]
 
 
 def _parse_xreadgroup_options(
@@ -161,64 +165,81 @@ def _parse_xreadgroup_options(
 ) -> tuple[dict[bytes, list[bytes]], list[bytes], list[bytes]]:
     """Parse XREADGROUP's arguments into its options, its stream keys, and the id for each key."""
     options = {}
-    at = 0
-    while (option := words[at].upper() if at + 1 < len(words) else b"") != b"STREAMS":
+    index = 0
+    while (option := words[index].upper() if index + 1 < len(words) else b"") != b"STREAMS":
         if not (length := {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}.get(option)):
             raise _bad_option_error(option)
-        options[option], at = words[at + 1 : at + length], at + length
-    count, is_odd = divmod(len(words) - at - 1, 2)
+        options[option], index = words[index + 1 : index + length], index + length
+    stream_count, is_odd = divmod(len(words) - index - 1, 2)
     if is_odd:
-        needs = "for each stream key an ID or '>' must be specified."
-        raise RedisError(f"ERR Unbalanced 'xreadgroup' list of streams: {needs}")
-    if count > STREAMS_MAX:
-        raise RedisError(f"ERR XREADGROUP names {count} streams, and the limit is {STREAMS_MAX}")
+        requirement = "for each stream key an ID or '>' must be specified."
+        raise RedisError(f"ERR Unbalanced 'xreadgroup' list of streams: {requirement}")
+    if stream_count > STREAMS_MAX:
+        raise RedisError(
+            f"ERR XREADGROUP names {stream_count} streams, and the limit is {STREAMS_MAX}"
+        )
     if b"GROUP" not in options:
         raise RedisError("ERR Missing GROUP option for XREADGROUP")
-    if b"$" in words[-count:]:
+    if b"$" in words[-stream_count:]:
         raise RedisError(_DOLLAR_ID_ERROR)
-    return options, words[at + 1 : -count], words[-count:]
+    return options, words[index + 1 : -stream_count], words[-stream_count:]
 
 
 async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) -> Reply:
     options, keys, ids = _parse_xreadgroup_options(words)
-    (name, consumer), now_s, until_s = options[b"GROUP"], asyncio.get_running_loop().time, -inf
+    (group_name, consumer), now_s, deadline_s = (
+        options[b"GROUP"],
+        asyncio.get_running_loop().time,
+        -inf,
+    )
     count = max(0, parse_integer(options.get(b"COUNT", [b"0"])[0])) or _COUNT_MAX
     for word in options.get(b"BLOCK", ()):
         if (block_ms := parse_integer(word, "ERR timeout is not an integer or out of range")) < 0:
             raise RedisError("ERR timeout is negative")
-        until_s = now_s() + (block_ms / 1_000 or inf)
-    changed = groups = [_consumer_group_handle(client, key, name) for key in keys]
-    after = {g: parse_id(word) for g, word in zip(groups, ids, strict=True) if word != b">"}
-    found: dict[StreamGroupHandle, list[StreamEntry]] = {}
-    async with _open_group_reader(client, consumer) as reading:
-        while changed:
-            for group in changed:
-                if group in after:
-                    found[group] = await reading.read_pending(group, after[group], count)
-                elif entries := await reading.read_new(group, count):
-                    found[group] = entries
-            changed = []
-            if not (found or client.is_in_exec) and (left_s := until_s - now_s()) > 0:
-                async with client.blocking(left_s if left_s < inf else 0):
-                    changed = await reading.wait_for_entries(groups)
+        deadline_s = now_s() + (block_ms / 1_000 or inf)
+    groups_to_read = groups = [_consumer_group_handle(client, key, group_name) for key in keys]
+    after_id_by_group = {
+        group: parse_id(word) for group, word in zip(groups, ids, strict=True) if word != b">"
+    }
+    entries_by_group: dict[StreamGroupHandle, list[StreamEntry]] = {}
+    async with _open_group_reader(client, consumer) as reader:
+        while groups_to_read:
+            for group in groups_to_read:
+                if group in after_id_by_group:
+                    entries_by_group[group] = await reader.read_pending(
+                        group, after_id_by_group[group], count
+                    )
+                elif entries := await reader.read_new(group, count):
+                    entries_by_group[group] = entries
+            groups_to_read = []
+            if (
+                not (entries_by_group or client.is_in_exec)
+                and (remaining_s := deadline_s - now_s()) > 0
+            ):
+                async with client.blocking(remaining_s if remaining_s < inf else 0):
+                    groups_to_read = await reader.wait_for_entries(groups)
         if client.has_disconnected:
             raise RedisError("ERR the client has closed its side of the connection")
-        for group in found if b"NOACK" in options else ():
-            if group not in after:
-                await group.acknowledge([each.id for each in found[group]])
+        for group in entries_by_group if b"NOACK" in options else ():
+            if group not in after_id_by_group:
+                await group.acknowledge([entry.id for entry in entries_by_group[group]])
     if client.resp_version == 3:
-        by_key: dict[bytes, list[StreamEntry]] = {}
-        for group, entries in found.items():  # A key may have been named twice.
-            by_key.setdefault(group.key, []).extend(entries)
-        return {key: _entries_reply(entries) for key, entries in by_key.items()} or NULL_ARRAY
-    return [[group.key, _entries_reply(entries)] for group, entries in found.items()] or NULL_ARRAY
+        entries_by_key: dict[bytes, list[StreamEntry]] = {}
+        for group, entries in entries_by_group.items():  # A key may have been named twice.
+            entries_by_key.setdefault(group.key, []).extend(entries)
+        return {
+            key: _entries_reply(entries) for key, entries in entries_by_key.items()
+        } or NULL_ARRAY
+    return [
+        [group.key, _entries_reply(entries)] for group, entries in entries_by_group.items()
+    ] or NULL_ARRAY
 
 
 async def _handle_xautoclaim(client: RedisCommandContext, words: list[bytes]) -> Reply:
     claim = ClaimOptions(
         max(0, parse_integer(words[3], "ERR Invalid min-idle-time argument for XAUTOCLAIM"))
     )
-    (first, _), count, options = parse_range(words[4], b"+"), 100, iter(words[5:])
+    (cursor_id, _), count, options = parse_range(words[4], b"+"), 100, iter(words[5:])
     for option in map(bytes.upper, options):
         if option == b"JUSTID":
             claim = claim._replace(ids_only=True)
@@ -226,14 +247,14 @@ async def _handle_xautoclaim(client: RedisCommandContext, words: list[bytes]) ->
             raise RedisError(SYNTAX_ERROR)
         elif (count := parse_integer(value, "ERR COUNT must be > 0")) < 1:
             raise RedisError("ERR COUNT must be > 0")
-    async with _open_group_reader(client, words[2]) as reading:
-        found, first = await reading.auto_claim(
-            _consumer_group_handle(client, *words[:2]), first, count, claim
+    async with _open_group_reader(client, words[2]) as reader:
+        entries, cursor_id = await reader.auto_claim(
+            _consumer_group_handle(client, *words[:2]), cursor_id, count, claim
         )
     return [
-        bytes(first),
-        _entries_reply(found, ids_only=claim.ids_only),
-        [*map(bytes, reading.deleted_ids)],
+        bytes(cursor_id),
+        _entries_reply(entries, ids_only=claim.ids_only),
+        [*map(bytes, reader.deleted_ids)],
     ]
 
 
@@ -259,9 +280,9 @@ async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Rep
         else:
             idle_ms = value if option == b"IDLE" else client.session.core.clock.wall_ms() - value
             claim = claim._replace(idle_ms=max(0, idle_ms))
-    async with _open_group_reader(client, words[2]) as reading:
-        found = await reading.claim(_consumer_group_handle(client, *words[:2]), ids, claim)
-    return _entries_reply(found, ids_only=claim.ids_only)
+    async with _open_group_reader(client, words[2]) as reader:
+        entries = await reader.claim(_consumer_group_handle(client, *words[:2]), ids, claim)
+    return _entries_reply(entries, ids_only=claim.ids_only)
 
 
 async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | int:
@@ -299,29 +320,36 @@ async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> Defer
 # Describing groups.
 
 
-def _format_entry_id(stored: Any) -> bytes:
-    return bytes(EntryId(stored.time_ms, stored.offset))
+def _format_entry_id(stored_id: Any) -> bytes:
+    return bytes(EntryId(stored_id.time_ms, stored_id.offset))
 
 
 async def _handle_xpending(client: RedisCommandContext, words: list[bytes]) -> Reply:
     group = _consumer_group_handle(client, *words[:2])
-    rest = words[2:]
+    arguments = words[2:]
     idle_ms = 0
-    if not rest:
+    if not arguments:
         status = await group.describe()
-        holders = [(each.name, b"%d" % each.pending) for each in status.holders if each.pending]
+        holders = [
+            (holder.name, b"%d" % holder.pending) for holder in status.holders if holder.pending
+        ]
         if not holders:
             return [0, None, None, NULL_ARRAY]
         return [status.pending, *map(_format_entry_id, status.extremes), holders]
-    if rest[0].upper() == b"IDLE" and rest[1:]:
-        idle_ms = max(0, parse_integer(rest[1]))
-        rest = rest[2:]
-    if len(rest) not in (3, 4):
+    if arguments[0].upper() == b"IDLE" and arguments[1:]:
+        idle_ms = max(0, parse_integer(arguments[1]))
+        arguments = arguments[2:]
+    if len(arguments) not in (3, 4):
         raise RedisError(SYNTAX_ERROR)
-    count = max(0, parse_integer(rest[2]))
-    consumer = rest[3] if rest[3:] else None
-    found = await group.list_pending(parse_range(*rest[:2]), count, consumer, idle_ms)
-    return [[bytes(each.id), each.consumer, each.idle_ms, each.deliveries] for each in found]
+    count = max(0, parse_integer(arguments[2]))
+    consumer = arguments[3] if arguments[3:] else None
+    pending_entries = await group.list_pending(
+        parse_range(*arguments[:2]), count, consumer, idle_ms
+    )
+    return [
+        [bytes(entry.id), entry.consumer, entry.idle_ms, entry.deliveries]
+        for entry in pending_entries
+    ]
 
 
 async def _handle_xinfo_groups(client: RedisCommandContext, words: list[bytes]) -> Reply:
@@ -329,21 +357,30 @@ async def _handle_xinfo_groups(client: RedisCommandContext, words: list[bytes]) 
         raise RedisError("ERR no such key")
     return [
         {
-            "name": (group := each.group).name,
-            "consumers": each.holder_count,
-            "pending": each.pending,
-            "last-delivered-id": _format_entry_id(last := group.last_delivered),
-            "entries-read": None if last == group.after else last.offset + 1,
-            "lag": each.lag if each.HasField("lag") else None,
+            "name": (group := status.group).name,
+            "consumers": status.holder_count,
+            "pending": status.pending,
+            "last-delivered-id": _format_entry_id(last_delivered_id := group.last_delivered),
+            "entries-read": None
+            if last_delivered_id == group.after
+            else last_delivered_id.offset + 1,
+            "lag": status.lag if status.HasField("lag") else None,
         }
-        for each in await describe_stream_groups(client.session.core, client.session.guard, stream)
+        for status in await describe_stream_groups(
+            client.session.core, client.session.guard, stream
+        )
     ]
 
 
 async def _handle_xinfo_consumers(client: RedisCommandContext, words: list[bytes]) -> Reply:
     return [
-        {"name": h.name, "pending": h.pending, "idle": h.idle_ms, "inactive": h.inactive_ms}
-        for h in (await _consumer_group_handle(client, *words).describe()).holders
+        {
+            "name": holder.name,
+            "pending": holder.pending,
+            "idle": holder.idle_ms,
+            "inactive": holder.inactive_ms,
+        }
+        for holder in (await _consumer_group_handle(client, *words).describe()).holders
     ]
 
 

@@ -52,10 +52,12 @@ def _send_to_subscriber(
 ) -> bool:
     if not isinstance(subscription.tag, bytes):  # Its command failed at a later channel.
         return True
-    if (rest := message.encoded.get("redis")) is None:
-        rest = encode(message.envelope.routing_key, 2) + encode(message.body, 2)
-        message.encoded["redis"] = rest
-    return client.output.add_shared_body(_to_push_type_if_resp3(client, subscription.tag), rest)
+    if (shared_body := message.encoded.get("redis")) is None:
+        shared_body = encode(message.envelope.routing_key, 2) + encode(message.body, 2)
+        message.encoded["redis"] = shared_body
+    return client.output.add_shared_body(
+        _to_push_type_if_resp3(client, subscription.tag), shared_body
+    )
 
 
 def _to_push_type_if_resp3(client: RedisCommandContext, array: bytes) -> bytes:
@@ -63,32 +65,37 @@ def _to_push_type_if_resp3(client: RedisCommandContext, array: bytes) -> bytes:
 
 
 def _send_subscription_confirmation(
-    client: RedisCommandContext, what: str, name: bytes | None
+    client: RedisCommandContext, command_name: str, name: bytes | None
 ) -> None:
     client.output.add(
         _to_push_type_if_resp3(
-            client, encode([what, name, client.subscription_count], client.resp_version)
+            client, encode([command_name, name, client.subscription_count], client.resp_version)
         )
     )
 
 
 async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
     state = client.get_or_create_state(RedisSubscriptions)
-    added = dict[bytes, LiveSubscription]()
+    new_subscriptions = dict[bytes, LiveSubscription]()
     with state.deliveries.paused():
         try:
             async for name in _iterate_with_pauses(names):
-                if name not in added and name not in state.subscriptions_by_kind_and_name[kind]:
-                    added[name] = state.subscriber.subscribe(kind, _parse_channel_name(name))
+                if (
+                    name not in new_subscriptions
+                    and name not in state.subscriptions_by_kind_and_name[kind]
+                ):
+                    new_subscriptions[name] = state.subscriber.subscribe(
+                        kind, _parse_channel_name(name)
+                    )
         except (RedisError, StreamlogError):
-            async for each in _iterate_with_pauses(added.values()):
-                state.subscriber.unsubscribe(each)
+            async for subscription in _iterate_with_pauses(new_subscriptions.values()):
+                state.subscriber.unsubscribe(subscription)
             raise
         await state.subscriber.wait_until_announced()
         async for name in _iterate_with_pauses(names):
-            if (new := added.pop(name, None)) is not None:
-                new.tag = _message_prefix(kind, name)
-                state.subscriptions_by_kind_and_name[kind][name] = new
+            if (new_subscription := new_subscriptions.pop(name, None)) is not None:
+                new_subscription.tag = _message_prefix(kind, name)
+                state.subscriptions_by_kind_and_name[kind][name] = new_subscription
                 client.subscription_count += 1
             _send_subscription_confirmation(
                 client, f"{_COMMAND_PREFIX_BY_KIND[kind]}subscribe", name
@@ -104,19 +111,19 @@ def _message_prefix(kind: str, name: bytes) -> bytes:
 
 async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
     state = client.get_or_create_state(RedisSubscriptions)
-    what = f"{_COMMAND_PREFIX_BY_KIND[kind]}unsubscribe"
-    named = state.subscriptions_by_kind_and_name[kind]
-    if not (names := names or list(named)):
-        _send_subscription_confirmation(client, what, None)
+    command_name = f"{_COMMAND_PREFIX_BY_KIND[kind]}unsubscribe"
+    subscriptions_by_name = state.subscriptions_by_kind_and_name[kind]
+    if not (names := names or list(subscriptions_by_name)):
+        _send_subscription_confirmation(client, command_name, None)
     async for name in _iterate_with_pauses(names):
-        if name in named:
-            state.subscriber.unsubscribe(named[name])
+        if name in subscriptions_by_name:
+            state.subscriber.unsubscribe(subscriptions_by_name[name])
     await state.subscriber.wait_until_announced()
     await state.deliveries.wait_until_sent()
     async for name in _iterate_with_pauses(names):
-        if named.pop(name, None) is not None:
+        if subscriptions_by_name.pop(name, None) is not None:
             client.subscription_count -= 1
-        _send_subscription_confirmation(client, what, name)
+        _send_subscription_confirmation(client, command_name, name)
     return NO_REPLY
 
 
@@ -126,7 +133,7 @@ class _RedisPublisher:
     def __init__(self, client: RedisCommandContext) -> None:
         refusals: dict[int, StreamlogError] = {}
         listener = PublishOnlyListener(
-            lambda numbers, why: refusals.update(dict.fromkeys(numbers, why))
+            lambda numbers, error: refusals.update(dict.fromkeys(numbers, error))
         )
         self._error_by_message_number = refusals
         self._subscriber = client.get_or_create_state(RedisSubscriptions).subscriber
@@ -188,11 +195,11 @@ def _parse_channel_name(word: bytes) -> str:
     return name
 
 
-async def _iterate_with_pauses(items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
-    for number, item in enumerate(items, 1):
-        if not number % NAMES_PER_TURN:
+async def _iterate_with_pauses(elements: Iterable[ItemT]) -> AsyncIterator[ItemT]:
+    for element_count, element in enumerate(elements, 1):
+        if not element_count % NAMES_PER_TURN:
             await asyncio.sleep(0)
-        yield item
+        yield element
 
 
 COMMANDS: Final = {

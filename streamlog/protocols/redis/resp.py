@@ -96,10 +96,10 @@ def encode(reply: Reply, version: int) -> bytes:
         return b"-%b\r\n" % re.sub(rb"[\r\n]", b" ", str(reply).encode(errors="replace"))
     if isinstance(reply, Mapping):
         head = b"%%%d\r\n" % len(reply) if version == 3 else b"*%d\r\n" % (2 * len(reply))
-        reply = [each for pair in reply.items() for each in pair]
+        reply = [element for map_entry in reply.items() for element in map_entry]
     else:
         head = b"*%d\r\n" % len(reply)
-    return b"".join([head, *[encode(each, version) for each in reply]])
+    return b"".join([head, *[encode(element, version) for element in reply]])
 
 
 class RedisCommandLimits(NamedTuple):
@@ -138,57 +138,66 @@ class RespDecoder:
         if not self._expected_argument_count:
             if not buffer.startswith(b"*"):
                 return self._take_inline_command(buffer)
-            if (head := _match_length_line(buffer, "multibulk")) is None:
+            if (length_match := _match_length_line(buffer, "multibulk")) is None:
                 return None
-            if (count := int(head[1])) > limits.arguments:
-                why = f"{count:,} arguments exceed the limit of {limits.arguments:,}"
-                raise _protocol_error(f"{limits.error_adjective} multibulk length: {why}")
-            self._expected_argument_count = max(0, count)
-            del buffer[: head.end()]
+            if (argument_count := int(length_match[1])) > limits.arguments:
+                error_message = (
+                    f"{argument_count:,} arguments exceed the limit of {limits.arguments:,}"
+                )
+                raise _protocol_error(f"{limits.error_adjective} multibulk length: {error_message}")
+            self._expected_argument_count = max(0, argument_count)
+            del buffer[: length_match.end()]
         words = self._words
         while len(words) < self._expected_argument_count:
             if buffer and not buffer.startswith(b"$"):
                 raise _protocol_error(f"expected '$', got {chr(buffer[0])!a}")
-            if (head := _match_length_line(buffer, "bulk")) is None:
+            if (length_match := _match_length_line(buffer, "bulk")) is None:
                 return None
-            room = min(limits.argument_bytes, limits.command_bytes - self.held_bytes)
-            if not 0 <= (size := int(head[1])) <= room:
+            available_bytes = min(limits.argument_bytes, limits.command_bytes - self.held_bytes)
+            if not 0 <= (size := int(length_match[1])) <= available_bytes:
                 raise _protocol_error(
                     f"{limits.error_adjective} bulk length {size}: an argument may have"
                     f" {limits.argument_bytes:,} bytes, and a command {limits.command_bytes:,}"
                 )
-            if len(buffer) < (stop := head.end() + size) + 2:
+            if len(buffer) < (argument_end := length_match.end() + size) + 2:
                 return None
-            if not buffer.startswith(b"\r\n", stop):
+            if not buffer.startswith(b"\r\n", argument_end):
                 raise _protocol_error(
                     f"an argument does not end after its length of {size:,} bytes"
                 )
-            words.append(bytes(buffer[head.end() : stop]))
+            words.append(bytes(buffer[length_match.end() : argument_end]))
             self.held_bytes += ARGUMENT_OVERHEAD_BYTES + size
-            del buffer[: stop + 2]
+            del buffer[: argument_end + 2]
         self._words = []
         self._expected_argument_count = 0
         self.held_bytes = 0
         return words
 
     def _take_inline_command(self, buffer: bytearray) -> list[bytes] | None:
-        if (end := buffer.find(b"\n", self._searched_bytes, INLINE_BYTES_MAX)) < 0:
+        if (line_end := buffer.find(b"\n", self._searched_bytes, INLINE_BYTES_MAX)) < 0:
             self._searched_bytes = len(buffer)
             if len(buffer) >= INLINE_BYTES_MAX:
                 raise _protocol_error(
                     f"too big inline request: the limit is {INLINE_BYTES_MAX:,} bytes"
                 )
             return None
-        line = bytes(buffer[:end]).strip()
+        line = bytes(buffer[:line_end]).strip()
         words = []
-        at = 0
+        position = 0
         self._searched_bytes = 0
-        del buffer[: end + 1]
-        while at < len(line):
-            if (word := _INLINE_WORD.match(line, at)) is None:
+        del buffer[: line_end + 1]
+        while position < len(line):
+            if (word_match := _INLINE_WORD.match(line, position)) is None:
                 raise _protocol_error("unbalanced quotes in request")
-            (bare, double, single), at = word.groups(b""), word.end()
-            words.append(bare + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
+            (unquoted_text, double_quoted_text, single_quoted_text), position = (
+                word_match.groups(b""),
+                word_match.end(),
+            )
+            words.append(
+                unquoted_text
+                + _ESCAPE.sub(_unescape, double_quoted_text)
+                + single_quoted_text.replace(b"\\'", b"'")
+            )
         return words
 
 
@@ -203,5 +212,5 @@ def _unescape(escape: re.Match[bytes]) -> bytes:
     return bytes([int(escape[1], 16)]) if escape[1] else escape[2].translate(_UNESCAPE_TABLE)
 
 
-def _protocol_error(why: str) -> RedisError:
-    return RedisError(f"ERR Protocol error: {why}")
+def _protocol_error(message: str) -> RedisError:
+    return RedisError(f"ERR Protocol error: {message}")

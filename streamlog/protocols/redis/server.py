@@ -30,31 +30,31 @@ async def _handle_auth(client: RedisCommandContext, arguments: list[bytes]) -> R
 
 
 async def _log_in(client: RedisCommandContext, credentials: list[bytes]) -> None:
-    await client.log_in(*(each.decode(errors="replace") for each in credentials))
+    await client.log_in(*(credential.decode(errors="replace") for credential in credentials))
 
 
 async def _handle_hello(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
     version = client.resp_version
     name = client.details["name"]
     credentials = []
-    at = 1
+    index = 1
     if arguments:
         version = parse_integer(
             arguments[0], "ERR Protocol version is not an integer or out of range"
         )
     if version not in (2, 3):
         raise RedisError("NOPROTO unsupported protocol version")
-    while at < len(arguments):
-        match arguments[at].lower(), *arguments[at + 1 : at + 3]:
+    while index < len(arguments):
+        match arguments[index].lower(), *arguments[index + 1 : index + 3]:
             case b"auth", user, secret:
                 credentials = [user, secret]
-                at = at + 3
+                index = index + 3
             case b"setname", word, *_:
                 name = _parse_client_name_or_info(word, "Client names")
-                at = at + 2
+                index = index + 2
             case _:
                 raise RedisError(
-                    f"ERR Syntax error in HELLO option '{to_printable_text(arguments[at])}'"
+                    f"ERR Syntax error in HELLO option '{to_printable_text(arguments[index])}'"
                 )
     await _log_in(client, credentials)
     client.resp_version = version
@@ -104,7 +104,10 @@ async def _handle_select(_: RedisCommandContext, arguments: list[bytes]) -> Repl
 
 
 async def _handle_time(client: RedisCommandContext, _: list[bytes]) -> Reply:
-    return [str(each) for each in divmod(int(client.session.core.clock.wall_ms() * 1_000), 10**6)]
+    return [
+        str(time_part)
+        for time_part in divmod(int(client.session.core.clock.wall_ms() * 1_000), 10**6)
+    ]
 
 
 async def _handle_info(_: RedisCommandContext, arguments: list[bytes]) -> Reply:
@@ -116,21 +119,21 @@ async def _handle_info(_: RedisCommandContext, arguments: list[bytes]) -> Reply:
         "Replication": "role:master connected_slaves:0",
         "Cluster": "cluster_enabled:0",
     }
-    wanted = {to_printable_text(each).title() for each in arguments}
+    requested_sections = {to_printable_text(argument).title() for argument in arguments}
     return verbatim_reply(
         "\r\n".join(
             "\r\n".join([f"# {name}", *fields.split(), ""])
             for name, fields in sections.items()
-            if not wanted or wanted & {name, "All", "Default", "Everything"}
+            if not requested_sections or requested_sections & {name, "All", "Default", "Everything"}
         )
     )
 
 
-def _parse_client_name_or_info(word: bytes, what: str) -> str:
+def _parse_client_name_or_info(word: bytes, field_name: str) -> str:
     if len(word) > NAME_BYTES_MAX:
-        raise RedisError(f"ERR {what} may have {NAME_BYTES_MAX} bytes, not {len(word):,}")
+        raise RedisError(f"ERR {field_name} may have {NAME_BYTES_MAX} bytes, not {len(word):,}")
     if not re.fullmatch(rb"[!-~]*", word):
-        raise RedisError(f"ERR {what} cannot contain spaces, newlines or special characters.")
+        raise RedisError(f"ERR {field_name} cannot contain spaces, newlines or special characters.")
     return word.decode()
 
 
@@ -186,26 +189,30 @@ async def _handle_command_count(client: RedisCommandContext, _: list[bytes]) -> 
 
 
 async def _handle_command_info(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
-    if len(arguments) > (most := 2 * len(client.commands)):
-        raise RedisError(f"ERR COMMAND INFO takes at most {most} names, not {len(arguments):,}")
-    names = [to_printable_text(each).lower() for each in arguments] or _top_level_command_names(
-        client
-    )
-    return [_describe_command(client, each) for each in names]
+    if len(arguments) > (max_name_count := 2 * len(client.commands)):
+        raise RedisError(
+            f"ERR COMMAND INFO takes at most {max_name_count} names, not {len(arguments):,}"
+        )
+    names = [
+        to_printable_text(argument).lower() for argument in arguments
+    ] or _top_level_command_names(client)
+    return [_describe_command(client, name) for name in names]
 
 
 def _top_level_command_names(client: RedisCommandContext) -> list[str]:
-    return sorted({each.partition("|")[0] for each in client.commands})
+    return sorted({name.partition("|")[0] for name in client.commands})
 
 
 def _describe_command(client: RedisCommandContext, name: str) -> Reply:
-    below = [
-        _describe_command(client, each) for each in client.commands if each.startswith(f"{name}|")
+    subcommands = [
+        _describe_command(client, candidate_name)
+        for candidate_name in client.commands
+        if candidate_name.startswith(f"{name}|")
     ]
     if (command := client.commands.get(name)) is None:
-        return [name, -2, [], 0, 0, 0, [], [], [], below] if below else None
-    flags = [status_reply(each) for each in command.flags.split()]
-    return [name, command.arity, flags, *command.key_positions, [], [], [], below]
+        return [name, -2, [], 0, 0, 0, [], [], [], subcommands] if subcommands else None
+    flags = [status_reply(flag) for flag in command.flags.split()]
+    return [name, command.arity, flags, *command.key_positions, [], [], [], subcommands]
 
 
 # COMMAND DOCS is left out on purpose. When it is refused, redis-cli uses its built-in help.

@@ -47,27 +47,29 @@ def parse_id(word: bytes, missing_offset: int = 0) -> EntryId:
 
     If the part after the dash is left out, it is `missing_offset`.
     """
-    found = _ENTRY_ID_PATTERN.fullmatch(word)
-    parsed = found and EntryId(int(found[1]), int(found[2] or missing_offset))
-    if not parsed or max(parsed) > LAST_ID.offset:
+    match = _ENTRY_ID_PATTERN.fullmatch(word)
+    entry_id = match and EntryId(int(match[1]), int(match[2] or missing_offset))
+    if not entry_id or max(entry_id) > LAST_ID.offset:
         raise RedisError(INVALID_ID_ERROR)
-    return parsed
+    return entry_id
 
 
-def parse_range(low: bytes, high: bytes) -> tuple[EntryId, EntryId]:
+def parse_range(start_argument: bytes, end_argument: bytes) -> tuple[EntryId, EntryId]:
     """Parse the start and end of a range of stream ids, as in XRANGE, into inclusive bounds.
 
     "-" and "+" are the lowest and highest id, and the prefix "(" excludes an id. Raises RedisError.
     """
-    first = _SPECIAL_IDS.get(low) or parse_id(low.removeprefix(b"(")).plus(
-        1 if low.startswith(b"(") else 0
+    first_id = _SPECIAL_IDS.get(start_argument) or parse_id(start_argument.removeprefix(b"(")).plus(
+        1 if start_argument.startswith(b"(") else 0
     )
-    if first > LAST_ID:
+    if first_id > LAST_ID:
         raise RedisError("ERR invalid start ID for the interval")
-    last = _SPECIAL_IDS.get(high) or parse_id(high.removeprefix(b"("), LAST_ID.offset)
-    if (last := last.plus(-1 if high.startswith(b"(") else 0)) < FIRST_ID:
+    last_id = _SPECIAL_IDS.get(end_argument) or parse_id(
+        end_argument.removeprefix(b"("), LAST_ID.offset
+    )
+    if (last_id := last_id.plus(-1 if end_argument.startswith(b"(") else 0)) < FIRST_ID:
         raise RedisError("ERR invalid end ID for the interval")
-    return first, last
+    return first_id, last_id
 
 
 def entry_reply(entry: StreamEntry) -> Reply:
@@ -75,10 +77,11 @@ def entry_reply(entry: StreamEntry) -> Reply:
 
     This builds the bytes directly for speed, because one reply can have many entries.
     """
-    at = bytes(entry.id)
-    fields = [b"$%d\r\n%b\r\n" % (len(each), each) for each in entry.fields]
+    encoded_id = bytes(entry.id)
+    fields = [b"$%d\r\n%b\r\n" % (len(field), field) for field in entry.fields]
     return EncodedReply(
-        b"*2\r\n$%d\r\n%b\r\n*%d\r\n%b" % (len(at), at, len(fields), b"".join(fields))
+        b"*2\r\n$%d\r\n%b\r\n*%d\r\n%b"
+        % (len(encoded_id), encoded_id, len(fields), b"".join(fields))
     )
 
 
@@ -107,24 +110,24 @@ def _parse_trim_options(words: list[bytes]) -> tuple[StreamTrim | None, bool, li
     trim = None
     limit = None
     may_create = True
-    at = 1
-    while at < len(words):
-        option = words[at].upper()
-        has_value = at + 1 < len(words)
+    index = 1
+    while index < len(words):
+        option = words[index].upper()
+        has_value = index + 1 < len(words)
         if option in (b"MAXLEN", b"MINID") and has_value:
             if trim is not None:
-                both = "MAXLEN and MINID options at the same time are not compatible"
-                raise RedisError(f"{SYNTAX_ERROR}, {both}")
-            has_modifier = words[at + 1] in (b"~", b"=") and at + 2 < len(words)
-            at += 2 if has_modifier else 1
-            keep = (
-                parse_id(words[at])
+                conflict_message = "MAXLEN and MINID options at the same time are not compatible"
+                raise RedisError(f"{SYNTAX_ERROR}, {conflict_message}")
+            has_modifier = words[index + 1] in (b"~", b"=") and index + 2 < len(words)
+            index += 2 if has_modifier else 1
+            threshold = (
+                parse_id(words[index])
                 if option == b"MINID"
-                else _parse_non_negative("MAXLEN", words[at])
+                else _parse_non_negative("MAXLEN", words[index])
             )
-            trim = StreamTrim(keep, is_exact=words[at - 1] != b"~")
+            trim = StreamTrim(threshold, is_exact=words[index - 1] != b"~")
         elif option == b"LIMIT" and has_value:
-            limit = _parse_non_negative("LIMIT", words[at := at + 1])
+            limit = _parse_non_negative("LIMIT", words[index := index + 1])
         elif option == b"NOMKSTREAM":
             may_create = False
         elif option in (b"DELREF", b"ACKED"):
@@ -133,13 +136,13 @@ def _parse_trim_options(words: list[bytes]) -> tuple[StreamTrim | None, bool, li
             )
         elif option != b"KEEPREF":
             break
-        at += 1
+        index += 1
     if limit is not None:
         if trim is None or trim.is_exact:
-            lacking = "the special ~ option" if trim else "specifying a trimming strategy"
-            raise RedisError(f"{SYNTAX_ERROR}, LIMIT cannot be used without {lacking}")
+            missing_option = "the special ~ option" if trim else "specifying a trimming strategy"
+            raise RedisError(f"{SYNTAX_ERROR}, LIMIT cannot be used without {missing_option}")
         trim = trim._replace(limit=limit)
-    return trim, may_create, words[at:]
+    return trim, may_create, words[index:]
 
 
 def _parse_non_negative(option: str, word: bytes) -> int:
@@ -149,26 +152,26 @@ def _parse_non_negative(option: str, word: bytes) -> int:
 
 
 async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | None:
-    (trim, may_create, rest), key, streams = (
+    (trim, may_create, id_and_fields), key, streams = (
         _parse_trim_options(words),
         words[0],
         client.session.streams,
     )
-    if rest and rest[0] != b"*":
-        parse_id(rest[0].removesuffix(b"-*"))
+    if id_and_fields and id_and_fields[0] != b"*":
+        parse_id(id_and_fields[0].removesuffix(b"-*"))
         raise RedisError(
-            f"ERR the explicit ID {to_printable_text(rest[0])} is not supported: use * instead"
+            f"ERR the explicit ID {to_printable_text(id_and_fields[0])} is not supported: use * instead"
         )
-    if len(rest) < 3 or not len(rest) % 2:
+    if len(id_and_fields) < 3 or not len(id_and_fields) % 2:
         raise wrong_arity_error("xadd")
     if (stream := await find_stream(client, key, "send to")) is None and not may_create:
         return None
-    added = await streams.add(
-        key, stream, rest[1:], trim, may_create=may_create, bundle=client.bundle
+    pending_add = await streams.add(
+        key, stream, id_and_fields[1:], trim, may_create=may_create, bundle=client.bundle
     )
 
     async def result() -> Reply:
-        if not isinstance(outcome := await added, StreamlogError):
+        if not isinstance(outcome := await pending_add, StreamlogError):
             return bytes(outcome)
         is_absent = outcome.reason is Reason.UNKNOWN_TOPIC and not may_create
         return None if is_absent else RedisError.from_error(outcome)
@@ -177,15 +180,15 @@ async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> Defer
 
 
 async def _handle_xtrim(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    trim, may_create, rest = _parse_trim_options(words)
-    if trim is None or rest or not may_create:
+    trim, may_create, extra_arguments = _parse_trim_options(words)
+    if trim is None or extra_arguments or not may_create:
         raise RedisError(SYNTAX_ERROR)
     stream = await find_stream(client, words[0], "delete")
     return await client.session.streams.trim(stream, trim) if stream else 0
 
 
-async def _refuse_command(why: str, *_: object) -> Reply:
-    raise RedisError(f"ERR {why}")
+async def _refuse_command(reason: str, *_: object) -> Reply:
+    raise RedisError(f"ERR {reason}")
 
 
 # Reading.
@@ -194,82 +197,100 @@ async def _refuse_command(why: str, *_: object) -> Reply:
 @asynccontextmanager
 async def _open_stream_reader(client: RedisCommandContext) -> AsyncIterator[StreamReplyReader]:
     session = client.session
-    holding = client.held_memory
+    connection_memory = client.held_memory
     await session.guard.wait_for_quota(QuotaKind.FETCH)
-    reading = StreamReplyReader(session.core, session.streams, session.guard, holding.reserve)
+    reader = StreamReplyReader(
+        session.core, session.streams, session.guard, connection_memory.reserve
+    )
     try:
-        yield reading
+        yield reader
     finally:
-        holding.release(reading.reserved_bytes)
+        connection_memory.release(reader.reserved_bytes)
 
 
 async def _handle_xrange(
     client: RedisCommandContext, words: list[bytes], *, backwards: bool = False
 ) -> Reply:
-    low, high = (words[2], words[1]) if backwards else (words[1], words[2])
-    (first, last), count = parse_range(low, high), None
-    for at in range(3, len(words), 2):
-        if words[at].upper() != b"COUNT" or at + 1 == len(words):
+    start_argument, end_argument = (words[2], words[1]) if backwards else (words[1], words[2])
+    (first_id, last_id), count = parse_range(start_argument, end_argument), None
+    for index in range(3, len(words), 2):
+        if words[index].upper() != b"COUNT" or index + 1 == len(words):
             raise RedisError(SYNTAX_ERROR)
-        count = max(0, parse_integer(words[at + 1]))
-    async with _open_stream_reader(client) as reading:
+        count = max(0, parse_integer(words[index + 1]))
+    async with _open_stream_reader(client) as reader:
         if (stream := await find_stream(client, words[0], "take from")) is None or count == 0:
             return NULL_ARRAY if stream else []
         bounds = await stream.read_bounds()
         start, end = [
-            await stream.first_offset_from_id(each, bounds) for each in (first, last.plus(1))
+            await stream.first_offset_from_id(entry_id, bounds)
+            for entry_id in (first_id, last_id.plus(1))
         ]
         bounds = bounds._replace(start=start, end=end)
-        found = await reading.read_entries(stream, bounds, count or 0, backwards=backwards)
-    return list(map(entry_reply, found))
+        entries = await reader.read_entries(stream, bounds, count or 0, backwards=backwards)
+    return list(map(entry_reply, entries))
 
 
 def _parse_xread_cursors(words: list[bytes]) -> list[StreamCursor]:
-    count, is_odd = divmod(len(words), 2)
+    stream_count, is_odd = divmod(len(words), 2)
     if is_odd:
-        needs = "for each stream key an ID, '+', or '$' must be specified."
-        raise RedisError(f"ERR Unbalanced 'xread' list of streams: {needs}")
-    if count > STREAMS_MAX:
-        raise RedisError(f"ERR XREAD names {count} streams, and the limit is {STREAMS_MAX}")
-    if b">" in words[count:]:
-        when = "when calling XREADGROUP using the GROUP <group> <consumer> option."
-        raise RedisError(f"ERR The > ID can be specified only {when}")
+        requirement = "for each stream key an ID, '+', or '$' must be specified."
+        raise RedisError(f"ERR Unbalanced 'xread' list of streams: {requirement}")
+    if stream_count > STREAMS_MAX:
+        raise RedisError(f"ERR XREAD names {stream_count} streams, and the limit is {STREAMS_MAX}")
+    if b">" in words[stream_count:]:
+        condition = "when calling XREADGROUP using the GROUP <group> <consumer> option."
+        raise RedisError(f"ERR The > ID can be specified only {condition}")
     return [
-        StreamCursor(key, "end" if after == b"$" else "last" if after == b"+" else parse_id(after))
-        for key, after in zip(words[:count], words[count:], strict=True)
+        StreamCursor(
+            key,
+            "end"
+            if id_argument == b"$"
+            else "last"
+            if id_argument == b"+"
+            else parse_id(id_argument),
+        )
+        for key, id_argument in zip(words[:stream_count], words[stream_count:], strict=True)
     ]
 
 
 async def _handle_xread(client: RedisCommandContext, words: list[bytes]) -> Reply:
     count = 0
     block_ms = None
-    at = 0
-    while (option := words[at].upper() if at + 1 < len(words) else b"") != b"STREAMS":
+    index = 0
+    while (option := words[index].upper() if index + 1 < len(words) else b"") != b"STREAMS":
         if option == b"COUNT":
-            count = max(0, parse_integer(words[at + 1]))
+            count = max(0, parse_integer(words[index + 1]))
         elif option == b"BLOCK":
-            block_ms = parse_integer(words[at + 1], "ERR timeout is not an integer or out of range")
+            block_ms = parse_integer(
+                words[index + 1], "ERR timeout is not an integer or out of range"
+            )
             if block_ms < 0:
                 raise RedisError("ERR timeout is negative")
         else:
             raise RedisError(SYNTAX_ERROR)
-        at += 2
-    cursors = _parse_xread_cursors(words[at + 1 :])
-    async with _open_stream_reader(client) as reading:
-        found = await reading.read_after_cursors(cursors, count)
+        index += 2
+    cursors = _parse_xread_cursors(words[index + 1 :])
+    async with _open_stream_reader(client) as reader:
+        keyed_entries = await reader.read_after_cursors(cursors, count)
         for cursor in cursors:
             if cursor.stream is None:
                 await _check_is_not_list(client, cursor.key)
-        if block_ms is not None and not found:
+        if block_ms is not None and not keyed_entries:
             async with client.blocking(block_ms / 1_000):
-                while not found:
-                    found = await reading.read_after_cursors(
-                        await reading.wait_for_entries(cursors), count
+                while not keyed_entries:
+                    keyed_entries = await reader.read_after_cursors(
+                        await reader.wait_for_entries(cursors), count
                     )
             # The timeout may have interrupted a read, whose entries the client's next $ would skip.
-            found = found or await reading.read_after_cursors(cursors, count)
-    pairs = [(key, list(map(entry_reply, entries))) for key, entries in found]
-    return NULL_ARRAY if not pairs else dict(pairs) if client.resp_version == 3 else pairs
+            keyed_entries = keyed_entries or await reader.read_after_cursors(cursors, count)
+    stream_replies = [(key, list(map(entry_reply, entries))) for key, entries in keyed_entries]
+    return (
+        NULL_ARRAY
+        if not stream_replies
+        else dict(stream_replies)
+        if client.resp_version == 3
+        else stream_replies
+    )
 
 
 async def _handle_xlen(client: RedisCommandContext, words: list[bytes]) -> Reply:
@@ -278,7 +299,7 @@ async def _handle_xlen(client: RedisCommandContext, words: list[bytes]) -> Reply
 
 
 async def _handle_xinfo_stream(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    async with _open_stream_reader(client) as reading:
+    async with _open_stream_reader(client) as reader:
         if (stream := await find_stream(client, words[0], "take from")) is None:
             raise RedisError("ERR no such key")
         if words[1:]:
@@ -286,21 +307,21 @@ async def _handle_xinfo_stream(client: RedisCommandContext, words: list[bytes]) 
                 f"ERR XINFO STREAM supports no options, such as '{to_printable_text(words[1])}'"
             )
         bounds = await stream.read_bounds()
-        first = await reading.read_entries(stream, bounds, 1)
-        last = await reading.read_entries(stream, bounds, 1, backwards=True)
+        first_entries = await reader.read_entries(stream, bounds, 1)
+        last_entries = await reader.read_entries(stream, bounds, 1, backwards=True)
     return {
         "length": await stream.length(bounds),
         "radix-tree-keys": 0,
         "radix-tree-nodes": 0,
-        "last-generated-id": bytes(last[0].id if last else FIRST_ID),
+        "last-generated-id": bytes(last_entries[0].id if last_entries else FIRST_ID),
         "max-deleted-entry-id": bytes(FIRST_ID),
         "entries-added": bounds.end,
-        "recorded-first-entry-id": bytes(first[0].id if first else FIRST_ID),
+        "recorded-first-entry-id": bytes(first_entries[0].id if first_entries else FIRST_ID),
         "groups": len(
             await describe_stream_groups(client.session.core, client.session.guard, stream)
         ),
-        "first-entry": entry_reply(first[0]) if first else None,
-        "last-entry": entry_reply(last[0]) if last else None,
+        "first-entry": entry_reply(first_entries[0]) if first_entries else None,
+        "last-entry": entry_reply(last_entries[0]) if last_entries else None,
     }
 
 

@@ -25,24 +25,28 @@ def find_command(words: list[bytes]) -> tuple[str, list[bytes]]:
 
     Return its key in COMMANDS, such as "xgroup|create", and the arguments after its name.
     """
-    name = first = to_printable_text(words[0]).lower()
-    if first in _COMMANDS_WITH_SUBCOMMANDS and len(words) > 1:
-        if (name := f"{first}|{to_printable_text(words[1]).lower()}") not in COMMANDS:
-            known = [each.partition("|")[2] for each in COMMANDS if each.startswith(f"{first}|")]
-            hint = f"{first.upper()} supports {', '.join(sorted(known)).upper()}"
+    name = top_level_name = to_printable_text(words[0]).lower()
+    if top_level_name in _COMMANDS_WITH_SUBCOMMANDS and len(words) > 1:
+        if (name := f"{top_level_name}|{to_printable_text(words[1]).lower()}") not in COMMANDS:
+            subcommands = [
+                command_name.partition("|")[2]
+                for command_name in COMMANDS
+                if command_name.startswith(f"{top_level_name}|")
+            ]
+            hint = f"{top_level_name.upper()} supports {', '.join(sorted(subcommands)).upper()}"
             raise RedisError(f"ERR unknown subcommand '{to_printable_text(words[1])}'. {hint}.")
-    elif first in _COMMANDS_WITH_SUBCOMMANDS and first not in COMMANDS:
-        raise wrong_arity_error(first)
-    elif first in lists.UNSUPPORTED_COMMANDS:
-        raise RedisError(f"ERR {first.upper()} is not supported, {lists.WHY_UNSUPPORTED}")
-    elif first not in COMMANDS or "|" in first:
+    elif top_level_name in _COMMANDS_WITH_SUBCOMMANDS and top_level_name not in COMMANDS:
+        raise wrong_arity_error(top_level_name)
+    elif top_level_name in lists.UNSUPPORTED_COMMANDS:
+        raise RedisError(f"ERR {top_level_name.upper()} is not supported, {lists.WHY_UNSUPPORTED}")
+    elif top_level_name not in COMMANDS or "|" in top_level_name:
         raise RedisError(
             f"ERR unknown command '{to_printable_text(words[0])}', streamlog is not a key-value store. It serves"
             " pub/sub, lists as queues, and streams. COMMAND LIST shows its commands."
         )
     if len(words) != (arity := COMMANDS[name].arity) and not 0 < -arity <= len(words):
         raise wrong_arity_error(name)
-    return name, words[1:] if name == first else words[2:]
+    return name, words[1:] if name == top_level_name else words[2:]
 
 
 def check_allowed_for_subscriber(name: str) -> None:

@@ -181,12 +181,16 @@ class ServiceBusConnection(Amqp1Connection):
             raise argument_error(f"the body of {operation} must be a map")
         entity = address.removesuffix(MANAGEMENT_SUFFIX)
         receivers = [
-            link for each in self._service_bus_amqp_sessions() for link in each.receivers_of(entity)
+            link
+            for session in self._service_bus_amqp_sessions()
+            for link in session.receivers_of(entity)
         ]
         return await OPERATIONS[operation](ManagementRequest(self._client, entity, body, receivers))
 
     def _service_bus_amqp_sessions(self) -> list[ServiceBusSession]:
-        return [each for each in self._sessions.values() if isinstance(each, ServiceBusSession)]
+        return [
+            session for session in self._sessions.values() if isinstance(session, ServiceBusSession)
+        ]
 
     # Tokens.
 
@@ -212,8 +216,10 @@ class ServiceBusConnection(Amqp1Connection):
                 raise self._ask_to_reconnect("the new token is signed with another key")
             await self._add_signature(credential)
         elif credential and self._logs_in_with_cbs_token and not login.session.user:
-            why = "the connection began without a login; use a new connection for this token"
-            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+            error_message = (
+                "the connection began without a login; use a new connection for this token"
+            )
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, error_message)
 
     async def _log_in_with(self, credential: SharedAccessSignature | str | None) -> None:
         if isinstance(credential, SharedAccessSignature):
@@ -232,37 +238,41 @@ class ServiceBusConnection(Amqp1Connection):
             self._signature_scopes = SignatureScopes(signature.key_id)
         self._signature_scopes.add(scope, signature.expires_at_ms)
 
-    def _ask_to_reconnect(self, why: str) -> Amqp1Error:
-        self.end(error := Amqp1Error(Amqp1Condition.CONNECTION_FORCED, f"{why}; connect again"))
+    def _ask_to_reconnect(self, reason: str) -> Amqp1Error:
+        self.end(error := Amqp1Error(Amqp1Condition.CONNECTION_FORCED, f"{reason}; connect again"))
         return Amqp1Error.from_error(error)
 
     def require_token(self, address: str) -> None:
         """Raise Amqp1Error unless the connection has sent a token for this address."""
         if self.must_log_in:
-            why = f"the cluster is secured, so first send a token to {CBS_ADDRESS}"
-            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+            error_message = f"the cluster is secured, so first send a token to {CBS_ADDRESS}"
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, error_message)
         if self._signature_scopes is not None and not self._signature_scopes.covers(
             address, self._wall_ms()
         ):
-            why = f"no signature covers {address!a:.260}; send one whose sr names it or its parent"
-            self._login.session.audit_refusal("access_denied", f"/{self.metrics_method_label}", why)
-            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, why)
+            error_message = (
+                f"no signature covers {address!a:.260}; send one whose sr names it or its parent"
+            )
+            self._login.session.audit_refusal(
+                "access_denied", f"/{self.metrics_method_label}", error_message
+            )
+            raise Amqp1Error(Amqp1Condition.UNAUTHORIZED_ACCESS, error_message)
 
     def check_timeouts(self, now_ms: float) -> None:
         super().check_timeouts(now_ms)
         scopes = self._signature_scopes
         if scopes is not None and self._session and scopes.drop_expired(wall_ms := self._wall_ms()):
-            used = (
+            used_addresses = (
                 address
-                for each in self._service_bus_amqp_sessions()
-                for address in each.addresses_requiring_token()
+                for session in self._service_bus_amqp_sessions()
+                for address in session.addresses_requiring_token()
             )
-            if not (scopes and all(scopes.covers(each, wall_ms) for each in used)):
-                why = f"a signature of the API key {scopes.key_id} has expired"
+            if not (scopes and all(scopes.covers(address, wall_ms) for address in used_addresses)):
+                reason = f"a signature of the API key {scopes.key_id} has expired"
                 self._login.session.audit_refusal(
-                    "login_refused", f"/{self.metrics_method_label}", why
+                    "login_refused", f"/{self.metrics_method_label}", reason
                 )
-                self._ask_to_reconnect(why)
+                self._ask_to_reconnect(reason)
 
     def _wall_ms(self) -> float:
         assert self._session is not None
@@ -274,17 +284,17 @@ class ServiceBusConnection(Amqp1Connection):
 
 
 @contextmanager
-def _with_login_advice(why: str = "") -> Iterator[None]:
+def _with_login_advice(replacement_message: str = "") -> Iterator[None]:
     """Catch a failed login in the `with` block, and add advice on the connection string to its error.
 
-    `why`, if given, replaces the error's original message.
+    `replacement_message`, if given, replaces the error's original message.
     """
     try:
         yield
     except StreamlogError as error:
         if (code := Amqp1Error.from_error(error).code) is not Amqp1Condition.UNAUTHORIZED_ACCESS:
             raise
-        raise Amqp1Error(code, f"{why or error.message}. {_HOW_TO_SIGN}") from None
+        raise Amqp1Error(code, f"{replacement_message or error.message}. {_HOW_TO_SIGN}") from None
 
 
 def _parse_token(token: Any) -> SharedAccessSignature | str | None:

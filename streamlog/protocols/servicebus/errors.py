@@ -13,20 +13,22 @@ NO_DEFERRAL: Final = "deferral is not supported; schedule a copy and complete th
 NO_TRANSACTIONS: Final = "transactions are not supported; send and settle without one"
 
 
-def argument_error(why: str) -> Amqp1Error:
+def argument_error(message: str) -> Amqp1Error:
     """Return Service Bus's `argument-error`, for an invalid argument in a request or a message."""
-    return Amqp1Error(Amqp1Condition.ARGUMENT_ERROR, why)
+    return Amqp1Error(Amqp1Condition.ARGUMENT_ERROR, message)
 
 
-def not_allowed_error(why: str) -> Amqp1Error:
+def not_allowed_error(message: str) -> Amqp1Error:
     """Return the `not-allowed` error, for an operation such as sending to a subscription."""
-    return Amqp1Error(Amqp1Condition.NOT_ALLOWED, why)
+    return Amqp1Error(Amqp1Condition.NOT_ALLOWED, message)
 
 
 def lock_lost_error() -> Amqp1Error:
     """Return the error for settling or renewing a message whose lock the connection does not hold."""
-    why = "the message's lock has expired, or the message was settled, or its receiver was closed"
-    return Amqp1Error(Amqp1Condition.MESSAGE_LOCK_LOST, why)
+    error_message = (
+        "the message's lock has expired, or the message was settled, or its receiver was closed"
+    )
+    return Amqp1Error(Amqp1Condition.MESSAGE_LOCK_LOST, error_message)
 
 
 @contextmanager
@@ -42,8 +44,8 @@ def translate_missing_entity(entity: str, *, is_topic: bool = False) -> Iterator
         if error.reason is not Reason.UNKNOWN_QUEUE:
             raise
         if is_topic:
-            why = f"{entity!a:.260} is a topic; receive from one of its subscriptions"
-            raise not_allowed_error(why) from None
-        why = f"The messaging entity {entity!a:.260} could not be found."
+            error_message = f"{entity!a:.260} is a topic; receive from one of its subscriptions"
+            raise not_allowed_error(error_message) from None
+        error_message = f"The messaging entity {entity!a:.260} could not be found."
         hint = "Create it with `streamlog servicebus apply`."
-        raise Amqp1Error(Amqp1Condition.NOT_FOUND, f"{why} {hint}") from None
+        raise Amqp1Error(Amqp1Condition.NOT_FOUND, f"{error_message} {hint}") from None

@@ -66,7 +66,7 @@ def split_batch(data: bytes, message_format: int | None) -> list[bytes]:
             f"the message format {message_format:#x} is not 0 or {BATCH_FORMAT:#x}"
         )
     batch = MessageSections(data, BATCH_MESSAGES_MAX, "messages in a batch")
-    return [data[each.content_at : each.end] for each in batch.body]
+    return [data[section.content_at : section.end] for section in batch.body]
 
 
 def decode_incoming(
@@ -137,14 +137,14 @@ class EnqueuedBusMessage(NamedTuple):
 
 
 def encode_outgoing(
-    stored: EnqueuedBusMessage, queue_ttl_ms: int | None, lock: MessageLock | None = None
+    stored_message: EnqueuedBusMessage, queue_ttl_ms: int | None, lock: MessageLock | None = None
 ) -> bytes:
     """Encode a stored message for a Service Bus receiver, whichever protocol it was published with.
 
     This adds the broker's annotations, such as the sequence number, enqueue time and lock token.
     """
-    envelope = Envelope.from_record(stored.record)
-    body = stored.record.value
+    envelope = Envelope.from_record(stored_message.record)
+    body = stored_message.record.value
     delivery_annotations = dict[Any, Any]()
     is_durable = True
     priority = envelope.properties.get("priority")
@@ -153,30 +153,30 @@ def encode_outgoing(
         message_annotations = message.map_sections.get(ANNOTATIONS, {})
         application_properties = message.map_sections.get(APPLICATION_PROPERTIES, {})
         fields = dict(vars(message.properties))
-        rest = data[message.body_start :]
+        body_sections = data[message.body_start :]
         delivery_annotations = message.map_sections.get(DELIVERY_ANNOTATIONS, {})
         is_durable = message.header.durable
         priority = message.header.priority if priority == DEFAULT_PRIORITY else priority
         fields.setdefault("message_id", envelope.properties.get("message_id"))
     else:
-        (message_annotations, fields, application_properties), rest = (
+        (message_annotations, fields, application_properties), body_sections = (
             sections_from_envelope(envelope),
             encode(DescribedValue(DATA, body)),
         )
     if envelope.is_dead_letter:
         application_properties = {
-            name: each
-            for name, each in application_properties.items()
+            name: value
+            for name, value in application_properties.items()
             if not str(name).startswith(_DEATH_HEADERS)
         }
         application_properties |= _dead_letter_properties(envelope)
     ttl_ms = _effective_ttl_ms(envelope, queue_ttl_ms)
     # Some SDKs take the difference between these two times as the time to live.
-    fields["creation_time"] = stored.enqueued_at_ms
-    fields["absolute_expiry_time"] = stored.enqueued_at_ms + ttl_ms if ttl_ms else _NEVER_MS
+    fields["creation_time"] = stored_message.enqueued_at_ms
+    fields["absolute_expiry_time"] = stored_message.enqueued_at_ms + ttl_ms if ttl_ms else _NEVER_MS
     message_annotations |= {
-        Symbol("x-opt-sequence-number"): stored.sequence_number,
-        Symbol("x-opt-enqueued-time"): TIMESTAMP(stored.enqueued_at_ms),
+        Symbol("x-opt-sequence-number"): stored_message.sequence_number,
+        Symbol("x-opt-enqueued-time"): TIMESTAMP(stored_message.enqueued_at_ms),
         Symbol("x-opt-locked-until"): TIMESTAMP(lock.until_ms) if lock else None,
     }
     header = build_composite(
@@ -184,24 +184,24 @@ def encode_outgoing(
         durable=is_durable,
         priority=priority,
         ttl=ttl_ms and min(ttl_ms, SERIAL_MASK),
-        delivery_count=stored.failures,
+        delivery_count=stored_message.failures,
     )
     message_annotations = {
-        name: each for name, each in message_annotations.items() if each is not None
+        name: value for name, value in message_annotations.items() if value is not None
     }
     delivery_annotations.pop(
         _LOCK_TOKEN, None
     )  # A message that was received and sent again has its old one.
     if lock:
         delivery_annotations[_LOCK_TOKEN] = UUID(bytes_le=lock.token)
-    head = encode_metadata_sections(
+    metadata_sections = encode_metadata_sections(
         message_annotations, {"reply_to_group_id": None} | fields, application_properties
     )
     return (
         encode(header)
         + encode(DescribedValue(DELIVERY_ANNOTATIONS, delivery_annotations))
-        + head
-        + rest
+        + metadata_sections
+        + body_sections
     )
 
 
@@ -214,7 +214,7 @@ def _effective_ttl_ms(envelope: Envelope, queue_ttl_ms: int | None) -> int | Non
 def _dead_letter_properties(envelope: Envelope) -> dict[str, Any]:
     cause = _DEAD_LETTER_CAUSES.get(str((envelope.headers or {}).get("x-last-death-reason")), ())
     own_properties = {
-        name: to_property_value(each) for name, each in rejection_headers(envelope).items()
+        name: to_property_value(value) for name, value in rejection_headers(envelope).items()
     }
     return (
         dict(zip((DEAD_LETTER_REASON, DEAD_LETTER_DESCRIPTION), cause, strict=False))

@@ -31,7 +31,7 @@ def property_changes(outcome: SettleOutcome, properties: dict[Any, Any] | None) 
 
     Raises Amqp1Error unless the message is being dead-lettered, the only case that allows this.
     """
-    changes = {name: each for name, each in (properties or {}).items() if each is not None}
+    changes = {name: value for name, value in (properties or {}).items() if value is not None}
     if changes and outcome != "rejected":
         raise unsupported_error(
             "modifying a message's properties is supported only when dead-lettering"
@@ -40,7 +40,7 @@ def property_changes(outcome: SettleOutcome, properties: dict[Any, Any] | None) 
 
 
 def _lock_tokens(request: ManagementRequest) -> list[bytes]:
-    return [each.bytes_le for each in request.list_argument("lock-tokens", UUID)]
+    return [token.bytes_le for token in request.list_argument("lock-tokens", UUID)]
 
 
 async def _renew_lock(request: ManagementRequest) -> Response:
@@ -63,15 +63,15 @@ async def _update_disposition(request: ManagementRequest) -> Response:
     }
     changes = property_changes(outcome, cause | request.argument("properties-to-modify", dict, {}))
     results = [
-        request.session.locks.settle(each, outcome, changes) for each in _lock_tokens(request)
+        request.session.locks.settle(token, outcome, changes) for token in _lock_tokens(request)
     ]
-    if not all([await each for each in results]):
+    if not all([await result for result in results]):
         raise lock_lost_error()
     return {}
 
 
 async def _peek_messages(request: ManagementRequest) -> Response:
-    first = request.argument("from-sequence-number", int)
+    first_sequence_number = request.argument("from-sequence-number", int)
     count = request.argument("message-count", int)
     if count < 1:
         raise argument_error(f"message-count is {count}, but must be at least 1")
@@ -79,45 +79,56 @@ async def _peek_messages(request: ManagementRequest) -> Response:
     session_id = messages.to_stored_session_id(request.argument("session-id", str, None))
     with translate_missing_entity(request.entity):
         queue = await session.find_queue(request.entity, "take from")
-        found = await browse(session, queue.name, min(max(first, 1), 1 << 62), count, session_id)
-    ttl_ms = queue_options(queue.arguments).message_ttl_ms
-    listed = []
-    for each in found:
-        stored = messages.EnqueuedBusMessage(
-            each.record, each.sequence_number, each.enqueued_at_ms, each.failures
+        browsed_messages = await browse(
+            session, queue.name, min(max(first_sequence_number, 1), 1 << 62), count, session_id
         )
-        listed.append({"message": (data := messages.encode_outgoing(stored, ttl_ms))})
+    ttl_ms = queue_options(queue.arguments).message_ttl_ms
+    response_entries = []
+    for browsed_message in browsed_messages:
+        stored_message = messages.EnqueuedBusMessage(
+            browsed_message.record,
+            browsed_message.sequence_number,
+            browsed_message.enqueued_at_ms,
+            browsed_message.failures,
+        )
+        response_entries.append(
+            {"message": (data := messages.encode_outgoing(stored_message, ttl_ms))}
+        )
         await request.client.yield_to_event_loop_if_due(len(data))
-    return {"messages": listed} if listed else None
+    return {"messages": response_entries} if response_entries else None
 
 
 async def _schedule_messages(request: ManagementRequest) -> Response:
-    batch = [each.get("message") for each in request.list_argument("messages", dict)]
-    if not all(isinstance(each, bytes) for each in batch):
+    batch = [entry.get("message") for entry in request.list_argument("messages", dict)]
+    if not all(isinstance(message, bytes) for message in batch):
         raise argument_error(
             "each element of messages must have an encoded message under the key message"
         )
     if (size := sum(map(len, batch))) > messages.MESSAGE_BYTES_MAX:
-        why = f"the messages have {size:,} bytes, and the limit is {messages.MESSAGE_BYTES_MAX:,}"
-        raise Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, why)
+        error_message = (
+            f"the messages have {size:,} bytes, and the limit is {messages.MESSAGE_BYTES_MAX:,}"
+        )
+        raise Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, error_message)
     client = request.client
     session = request.session
-    converted = await decode_messages(
+    decoded_messages = await decode_messages(
         client, await resolve_destination(client, request.entity), batch
     )
-    numbers = await MessageScheduler(session, session.flow).schedule(converted)
-    return {"sequence-numbers": array_of(int, numbers)}
+    sequence_numbers = await MessageScheduler(session, session.flow).schedule(decoded_messages)
+    return {"sequence-numbers": array_of(int, sequence_numbers)}
 
 
 async def _cancel_scheduled_messages(request: ManagementRequest) -> Response:
-    numbers = request.list_argument("sequence-numbers", int)
+    sequence_numbers = request.list_argument("sequence-numbers", int)
     session = request.session
     address = await resolve_destination(request.client, request.entity)
-    results = await MessageScheduler(session, session.flow).cancel(address, numbers)
+    results = await MessageScheduler(session, session.flow).cancel(address, sequence_numbers)
     if not all(results):
-        why = f"no scheduled message has the sequence number {numbers[results.index(False)]}"
+        error_message = (
+            f"no scheduled message has the sequence number {sequence_numbers[results.index(False)]}"
+        )
         raise Amqp1Error(
-            Amqp1Condition.MESSAGE_NOT_FOUND, f"{why}; it may have been enqueued already"
+            Amqp1Condition.MESSAGE_NOT_FOUND, f"{error_message}; it may have been enqueued already"
         )
     return {}
 

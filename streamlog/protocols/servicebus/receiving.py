@@ -77,7 +77,7 @@ class BusReceiverLink(ConsumerLink):
     def deliver(
         self,
         consumer: ChannelConsumer,
-        first: int,
+        first_delivery_number: int,
         records: Sequence[Record],
         *,
         redelivered: bool,
@@ -85,15 +85,21 @@ class BusReceiverLink(ConsumerLink):
     ) -> None:
         unsettled_numbers = self.channel.unsettled
         if len(self.lock_tokens) > 2 * len(unsettled_numbers) + ENDED_LOCKS_KEPT:
-            for number in [each for each in self.lock_tokens if each not in unsettled_numbers]:
+            for number in [
+                locked_number
+                for locked_number in self.lock_tokens
+                if locked_number not in unsettled_numbers
+            ]:
                 del self.lock_tokens[number]
                 self.unsettled.pop(self._delivery_id_by_number.pop(number), None)
-        for number, position in enumerate(consumer.positions, first):
+        for number, position in enumerate(consumer.positions, first_delivery_number):
             self._unsent_positions_and_locks[number] = (
                 position,
                 None if self.is_presettled else self._lock_message(number),
             )
-        super().deliver(consumer, first, records, redelivered=redelivered, failures=failures)
+        super().deliver(
+            consumer, first_delivery_number, records, redelivered=redelivered, failures=failures
+        )
 
     def _encode_message(self, number: int, record: Record, failures: int) -> tuple[bytes, None]:
         position, lock = self._unsent_positions_and_locks.pop(number)
@@ -105,8 +111,8 @@ class BusReceiverLink(ConsumerLink):
         ), None
 
     def _settle_in_messaging_core(self, numbers: list[int], outcome: SettleOutcome) -> None:
-        for each in numbers:
-            self._unsent_positions_and_locks.pop(each, None)
+        for number in numbers:
+            self._unsent_positions_and_locks.pop(number, None)
         super()._settle_in_messaging_core(
-            [each for each in numbers if each in self.channel.unsettled], outcome
+            [number for number in numbers if number in self.channel.unsettled], outcome
         )

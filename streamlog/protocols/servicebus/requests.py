@@ -85,12 +85,14 @@ class ManagementRequest:
     def list_argument(self, name: str, kind: type) -> list[Any]:
         """Return a required list from the request's body, and check that its elements are of `kind`."""
         value = self.body.get(name)
-        found = value.elements if isinstance(value, Array) else value
-        if not (isinstance(found, list) and all(isinstance(each, kind) for each in found)):
+        elements = value.elements if isinstance(value, Array) else value
+        if not (
+            isinstance(elements, list) and all(isinstance(element, kind) for element in elements)
+        ):
             raise argument_error(
-                f"{name} is {found!a:.60}, but must be an array of {kind.__name__}"
+                f"{name} is {elements!a:.60}, but must be an array of {kind.__name__}"
             )
-        return found
+        return elements
 
 
 Operation = Callable[[ManagementRequest], Awaitable[Response]]
@@ -211,18 +213,20 @@ class ManagementRequestLink(BusIncomingLink):
 
     def _find_response_link(self, reply_to: str | None) -> ManagementResponseLink:
         self.client.work_since_yield += len(self._session_links)
-        found = [
-            each
-            for each in self._session_links.values()
-            if isinstance(each, ManagementResponseLink)
-            and each.address == self._address
-            and not each.is_ended
+        response_links = [
+            link
+            for link in self._session_links.values()
+            if isinstance(link, ManagementResponseLink)
+            and link.address == self._address
+            and not link.is_ended
         ]
-        if not found:
+        if not response_links:
             raise not_allowed_error(
                 f"first attach a receiver to {self._address!a:.200} in this session"
             )
-        return next((each for each in found if each.reply_to == reply_to), found[-1])
+        return next(
+            (link for link in response_links if link.reply_to == reply_to), response_links[-1]
+        )
 
     def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)

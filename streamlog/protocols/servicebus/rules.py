@@ -57,8 +57,8 @@ async def _add_rule(request: ManagementRequest) -> Response:
             f"the rule's name {name!a:.80} must have 1 to {NAME_CHARACTERS_MAX} characters"
         )
     if _rules_named(rules, name):
-        why = f"{request.entity!a} already has a rule {name!a}; remove it first"
-        raise Amqp1Error(Amqp1Condition.ENTITY_ALREADY_EXISTS, why)
+        error_message = f"{request.entity!a} already has a rule {name!a}; remove it first"
+        raise Amqp1Error(Amqp1Condition.ENTITY_ALREADY_EXISTS, error_message)
     if len(rules) >= RULES_MAX:
         raise limit_exceeded_error(RULES_MAX, "rules for each subscription")
     arguments = _rule_to_binding_arguments(_nested_map_as_request(request, "rule-description"))
@@ -72,35 +72,37 @@ async def _add_rule(request: ManagementRequest) -> Response:
 
 async def _remove_rule(request: ManagementRequest) -> Response:
     name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
-    if not (found := _rules_named(rules, name)):
+    if not (matching_rules := _rules_named(rules, name)):
         path = f"{request.entity}/rules/{name:.80}"
         raise Amqp1Error(
             Amqp1Condition.NOT_FOUND, f"The messaging entity {path!a} could not be found."
         )
-    for each in found:
+    for rule in matching_rules:
         await request.session.unbind(
-            topic, QUEUE, request.entity, each.key, json.loads(each.arguments)
+            topic, QUEUE, request.entity, rule.key, json.loads(rule.arguments)
         )
     return {}
 
 
 async def _enumerate_rules(request: ManagementRequest) -> Response:
-    skip = request.argument("skip", int, 0)
-    top = request.argument("top", int, RULES_MAX)
-    if min(skip, top) < 0:
-        raise argument_error(f"skip is {skip} and top is {top}, but neither may be negative")
-    page = (await _topic_and_rules(request))[1][skip : skip + min(top, RULES_MAX)]
-    if (size := sum(len(each.arguments) for each in page)) > PAGE_BYTES_MAX:
+    skip_count = request.argument("skip", int, 0)
+    page_size = request.argument("top", int, RULES_MAX)
+    if min(skip_count, page_size) < 0:
+        raise argument_error(
+            f"skip is {skip_count} and top is {page_size}, but neither may be negative"
+        )
+    page = (await _topic_and_rules(request))[1][skip_count : skip_count + min(page_size, RULES_MAX)]
+    if (size := sum(len(rule.arguments) for rule in page)) > PAGE_BYTES_MAX:
         raise limit_exceeded_error(
             PAGE_BYTES_MAX, "bytes of rules in one response; ask for fewer rules"
         )
     request.client.work_since_yield += size
     action = DescribedValue(_NO_ACTION_DESCRIPTOR, [])
-    described = [
-        DescribedValue(_RULE_DESCRIPTOR, [_describe_filter(each), action, each.key])
-        for each in page
+    descriptions = [
+        DescribedValue(_RULE_DESCRIPTOR, [_describe_filter(rule), action, rule.key])
+        for rule in page
     ]
-    return {"rules": [{"rule-description": each} for each in described]}
+    return {"rules": [{"rule-description": description} for description in descriptions]}
 
 
 async def _topic_and_rules(request: ManagementRequest) -> tuple[str, list[CatalogBinding]]:
@@ -115,7 +117,7 @@ async def _topic_and_rules(request: ManagementRequest) -> tuple[str, list[Catalo
 
 def _rules_named(rules: list[CatalogBinding], name: str) -> list[CatalogBinding]:
     name = name.lower()
-    return [each for each in rules if each.key.lower() == name]
+    return [rule for rule in rules if rule.key.lower() == name]
 
 
 def _nested_map_as_request(request: ManagementRequest, name: str) -> ManagementRequest:

@@ -57,14 +57,16 @@ class SignatureScopes:
     def covers(self, address: str, now_ms: float) -> bool:
         """Return whether a signature that is still valid allows this address."""
         paths = accumulate(address.split("/"), "{}/{}".format)
-        return any(self._expiry_ms_by_path.get(each, 0) > now_ms for each in ("", *paths))
+        return any(self._expiry_ms_by_path.get(path, 0) > now_ms for path in ("", *paths))
 
     def drop_expired(self, now_ms: float) -> bool:
         """Forget the expired signatures. Return False if certainly none has expired, and else True."""
         if now_ms < self._earliest_expiry_ms:
             return False
         self._expiry_ms_by_path = {
-            key: at for key, at in self._expiry_ms_by_path.items() if at > now_ms
+            path: expiry_ms
+            for path, expiry_ms in self._expiry_ms_by_path.items()
+            if expiry_ms > now_ms
         }
         self._earliest_expiry_ms = min(self._expiry_ms_by_path.values(), default=math.inf)
         return True

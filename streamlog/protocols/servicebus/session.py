@@ -109,13 +109,17 @@ class ServiceBusSession(AmqpSession):
     def receivers_of(self, entity: str) -> list[BusReceiverLink]:
         """Return this session's open links that receive from the queue or subscription `entity`."""
         self._client.work_since_yield += len(self._links)
-        found = [each for each in self._links.values() if isinstance(each, BusReceiverLink)]
-        return [each for each in found if each.entity == entity and not each.is_ended]
+        receivers = [link for link in self._links.values() if isinstance(link, BusReceiverLink)]
+        return [
+            receiver
+            for receiver in receivers
+            if receiver.entity == entity and not receiver.is_ended
+        ]
 
     def addresses_requiring_token(self) -> list[str]:
         """Return the addresses of this session's open links, except `$cbs`, which needs no token."""
         handles = (handle for handle, link in self._links.items() if not link.is_ended)
-        return [self._addresses[each] for each in handles if each in self._addresses]
+        return [self._addresses[handle] for handle in handles if handle in self._addresses]
 
     def _create_link(self, handle: int, attach: Composite) -> Amqp1Link:
         try:
@@ -141,14 +145,14 @@ class ServiceBusSession(AmqpSession):
         return BusSenderLink(window, handle, address)
 
     def _authorized_address_of(self, attach: Composite) -> str:
-        wanted = "source" if attach.is_receiver else "target"
-        kind = getattr(terminus := getattr(attach, wanted), "kind", None)
+        terminus_name = "source" if attach.is_receiver else "target"
+        kind = getattr(terminus := getattr(attach, terminus_name), "kind", None)
         if kind == "coordinator":
             raise unsupported_error(NO_TRANSACTIONS)
-        address = entity_name(terminus.address or "") if kind == wanted else ""
+        address = entity_name(terminus.address or "") if kind == terminus_name else ""
         if not 0 < len(address.removesuffix(MANAGEMENT_SUFFIX).encode()) <= TEXT_BYTES_MAX:
             raise argument_error(
-                f"the {wanted} {address!a:.60} must have 1 to {TEXT_BYTES_MAX} bytes"
+                f"the {terminus_name} {address!a:.60} must have 1 to {TEXT_BYTES_MAX} bytes"
             )
         if address != CBS_ADDRESS:
             self._service_bus_connection.require_token(address)
@@ -199,12 +203,17 @@ class ServiceBusSession(AmqpSession):
             or hasattr(frame.state, "txn_id")
         ):
             return
-        first = frame.first
-        last = frame.first if frame.last is None else frame.last
-        answers = [self._apply_settlement(each, frame) for each in self._pop_unsettled(first, last)]
+        first_delivery_id = frame.first
+        last_delivery_id = frame.first if frame.last is None else frame.last
+        answers = [
+            self._apply_settlement(delivery, frame)
+            for delivery in self._pop_unsettled(first_delivery_id, last_delivery_id)
+        ]
         if not frame.settled:
-            if len(answers) <= (last - first) & SERIAL_MASK:
-                answers.append(_SettlementAnswer(first, last, lock_lost_error()))
+            if len(answers) <= (last_delivery_id - first_delivery_id) & SERIAL_MASK:
+                answers.append(
+                    _SettlementAnswer(first_delivery_id, last_delivery_id, lock_lost_error())
+                )
             self._pending_settlement_replies += answers
             self.unanswered_dispositions.append(frame)
 
@@ -238,18 +247,23 @@ class ServiceBusSession(AmqpSession):
         answers = self._pending_settlement_replies
         self._pending_settlement_replies = []
         self.unanswered_dispositions = []
-        for first, last, refusal, is_committed, confirmation in answers:
+        for first_delivery_id, last_delivery_id, refusal, is_committed, confirmation in answers:
             state = confirmation
             if is_committed is None or not await asyncio.shield(is_committed):
                 self._client.count_refusal(refusal.code.name)
                 state = build_composite("rejected", error=build_error_composite(refusal))
             self._window.send_frame(
-                "disposition", is_receiver=False, first=first, last=last, settled=True, state=state
+                "disposition",
+                is_receiver=False,
+                first=first_delivery_id,
+                last=last_delivery_id,
+                settled=True,
+                state=state,
             )
 
     async def wait_for_dispositions(self) -> None:
-        for each in [link for link in self._links.values() if isinstance(link, BusSenderLink)]:
-            await each.channel.publisher.wait_until_stored()
+        for sender in [link for link in self._links.values() if isinstance(link, BusSenderLink)]:
+            await sender.channel.publisher.wait_until_stored()
         await self.answer_dispositions()
 
     def release(self, outcome: SettleOutcome) -> list[Amqp1Link]:

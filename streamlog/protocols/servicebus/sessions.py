@@ -66,7 +66,7 @@ class SessionReceiver(BusReceiverLink):
     held_session: LockedSession | None = None
 
     async def _subscribe(self, attach: Composite, queue: CatalogQueue) -> ChannelConsumer:
-        wanted = _requested_session_id(attach.source)
+        requested_session_id = _requested_session_id(attach.source)
         wait_ms = (attach.properties or {}).get("com.microsoft:timeout", SESSION_WAIT_MS_DEFAULT)
         if not isinstance(wait_ms, int):
             raise argument_error(
@@ -76,11 +76,11 @@ class SessionReceiver(BusReceiverLink):
         wait_s = max(wait_ms, SESSION_WAIT_MS_MIN) / 1_000
         try:
             with _translate_session_errors():
-                self.held_session = held = await LockedSession.accept(
+                self.held_session = locked_session = await LockedSession.accept(
                     self.channel,
                     queue.name,
                     tag,
-                    wanted,
+                    requested_session_id,
                     wait_s,
                     self._on_lock_lost,
                     has_positions=True,
@@ -88,28 +88,30 @@ class SessionReceiver(BusReceiverLink):
         except StreamlogError as error:
             if error.reason is not Reason.REQUEST_TIMED_OUT:
                 raise
-            why = f"no session of {queue.name!a} became available within {wait_s:.1f} s"
-            raise Amqp1Error(Amqp1Condition.TIMEOUT, why) from None
+            error_message = f"no session of {queue.name!a} became available within {wait_s:.1f} s"
+            raise Amqp1Error(Amqp1Condition.TIMEOUT, error_message) from None
         requested_filter = attach.source.filter[
             SESSION_FILTER
         ]  # Each SDK can read only the form that it sends.
-        shown = _to_client_session_id(held.id)
-        answer = (
-            requested_filter._replace(value=shown)
+        client_session_id = _to_client_session_id(locked_session.id)
+        response_filter = (
+            requested_filter._replace(value=client_session_id)
             if isinstance(requested_filter, DescribedValue)
-            else shown
+            else client_session_id
         )
-        attach.source.filter = {SESSION_FILTER: answer}
-        self.attach_properties[_LOCKED_UNTIL] = _EPOCH_TICKS + 10_000 * held.locked_until_ms
-        return held.consumer
+        attach.source.filter = {SESSION_FILTER: response_filter}
+        self.attach_properties[_LOCKED_UNTIL] = (
+            _EPOCH_TICKS + 10_000 * locked_session.locked_until_ms
+        )
+        return locked_session.consumer
 
     def _on_lock_lost(self, error: StreamlogError) -> None:
-        lost = Amqp1Error(Amqp1Condition.SESSION_LOCK_LOST, error.message)
+        session_lock_error = Amqp1Error(Amqp1Condition.SESSION_LOCK_LOST, error.message)
         if self.is_presettled:
             self._requeue_unsent(0)
-            asyncio.get_running_loop().call_later(LATE_DETACH_S, self.on_failed, lost)
+            asyncio.get_running_loop().call_later(LATE_DETACH_S, self.on_failed, session_lock_error)
         else:
-            self.on_failed(lost)
+            self.on_failed(session_lock_error)
 
     def on_cancelled(self, consumer: ChannelConsumer) -> None:
         if (
@@ -132,11 +134,11 @@ def _requested_session_id(source: Composite) -> str | None:
     """Return the session id in a link's session filter, or None to accept any available session."""
     for name in source.filter.keys() - {SESSION_FILTER}:
         raise unsupported_error(f"the filter {name!a:.60} is not supported; use a rule instead")
-    if isinstance(wanted := source.filter[SESSION_FILTER], DescribedValue):
-        wanted = wanted.value
-    if not isinstance(wanted, str | None):
-        raise argument_error(f"the session id is {wanted!a:.60}, but must be a string")
-    return to_stored_session_id(wanted)
+    if isinstance(session_id := source.filter[SESSION_FILTER], DescribedValue):
+        session_id = session_id.value
+    if not isinstance(session_id, str | None):
+        raise argument_error(f"the session id is {session_id!a:.60}, but must be a string")
+    return to_stored_session_id(session_id)
 
 
 def _to_client_session_id(session_id: str) -> str:
@@ -154,22 +156,24 @@ def _translate_session_errors() -> Iterator[None]:
 
 
 def _find_locked_session(request: ManagementRequest) -> LockedSession:
-    wanted = request.argument("session-id", str)
-    for each in request.receivers:
+    session_id = request.argument("session-id", str)
+    for receiver in request.receivers:
         if (
-            isinstance(each, SessionReceiver)
-            and each.held_session
-            and each.held_session.id == to_stored_session_id(wanted)
+            isinstance(receiver, SessionReceiver)
+            and receiver.held_session
+            and receiver.held_session.id == to_stored_session_id(session_id)
         ):
-            return each.held_session
-    why = f"this connection has no lock on the session {wanted!a:.140}; accept the session again"
-    raise Amqp1Error(Amqp1Condition.SESSION_LOCK_LOST, why)
+            return receiver.held_session
+    error_message = (
+        f"this connection has no lock on the session {session_id!a:.140}; accept the session again"
+    )
+    raise Amqp1Error(Amqp1Condition.SESSION_LOCK_LOST, error_message)
 
 
 async def _renew_session_lock(request: ManagementRequest) -> Response:
     with _translate_session_errors():
-        await (held := _find_locked_session(request)).renew()
-    return {"expiration": TIMESTAMP(held.locked_until_ms)}
+        await (locked_session := _find_locked_session(request)).renew()
+    return {"expiration": TIMESTAMP(locked_session.locked_until_ms)}
 
 
 async def _get_session_state(request: ManagementRequest) -> Response:
@@ -184,21 +188,24 @@ async def _set_session_state(request: ManagementRequest) -> Response:
 
 
 async def _list_message_sessions(request: ManagementRequest) -> Response:
-    skip = request.argument("skip", int)
-    top = request.argument("top", int)
-    if not (0 <= skip <= 1 << 30 and top > 0):
+    skip_count = request.argument("skip", int)
+    page_size = request.argument("top", int)
+    if not (0 <= skip_count <= 1 << 30 and page_size > 0):
         raise argument_error(
-            f"skip is {skip} and top is {top}, but they must be 0 to 2**30 and positive"
+            f"skip is {skip_count} and top is {page_size}, but they must be 0 to 2**30 and positive"
         )
     if request.argument("last-updated-time", int, _ANY_TIME_MS) < _ANY_TIME_MS:
         raise unsupported_error(
             "listing sessions by the time of their last update is not supported"
         )
     with translate_missing_entity(request.entity), _translate_session_errors():
-        found = await list_sessions(request.session, request.entity, skip)
-    ids = [_to_client_session_id(each) for each in found[:top]]
-    page = {"skip": NUMBER_CLASSES["int32"](skip + len(ids)), "sessions-ids": array_of(str, ids)}
-    return page if ids else None
+        stored_ids = await list_sessions(request.session, request.entity, skip_count)
+    session_ids = [_to_client_session_id(stored_id) for stored_id in stored_ids[:page_size]]
+    page = {
+        "skip": NUMBER_CLASSES["int32"](skip_count + len(session_ids)),
+        "sessions-ids": array_of(str, session_ids),
+    }
+    return page if session_ids else None
 
 
 OPERATIONS: Final[dict[str, Operation]] = {

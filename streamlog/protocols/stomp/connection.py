@@ -79,7 +79,9 @@ class StompConnection(BaseMessagingConnection[StompError]):
 
     def __init__(self, resources: MessagingResources, stream: ByteStream) -> None:
         super().__init__(SERVICE, stream, resources)
-        protocols = {each.name: each.protocol for each in resources.settings.current.listeners}
+        protocols = {
+            listener.name: listener.protocol for listener in resources.settings.current.listeners
+        }
         self._is_websocket = PROTOCOLS[protocols[self.call.listener]].websocket is not None
         self._decoder = StompDecoder()
         self._connection_memory = ConnectionMemory(resources.held_bytes_by_user, "")
@@ -107,35 +109,42 @@ class StompConnection(BaseMessagingConnection[StompError]):
             self._work_since_yield = 0
             await asyncio.sleep(0)
         while True:
-            before = len(buffer)
+            previous_size_bytes = len(buffer)
             frame = self._decoder.take_frame(buffer)
-            self._work_since_yield += WORK_PER_FRAME + before - (size := len(buffer))
+            self._work_since_yield += (
+                WORK_PER_FRAME + previous_size_bytes - (size_bytes := len(buffer))
+            )
             if frame is not None:
                 return frame
             if (
-                held_bytes := size - size % HOLD_STEP_BYTES
+                held_bytes := size_bytes - size_bytes % HOLD_STEP_BYTES
             ):  # Small frames are never refused for memory.
                 self._connection_memory.reserve(held_bytes)
             try:
                 await self._send_receipts()
-                if not await self._wait_for_bytes(size + 1):
+                if not await self._wait_for_bytes(size_bytes + 1):
                     raise HangUp
             finally:
                 self._connection_memory.release(held_bytes)
 
     async def _handle_connect(self, frame: StompFrame) -> MessagingSession:
-        offered = frame.text_header("accept-version", default="1.0")
-        if not (version := max({*offered.replace(" ", "").split(",")} & {*VERSIONS}, default="")):
-            raise invalid_frame_error(
-                f"accept-version is {offered[:40]!a}, but must include 1.0, 1.1 or 1.2"
+        offered_versions = frame.text_header("accept-version", default="1.0")
+        if not (
+            version := max(
+                {*offered_versions.replace(" ", "").split(",")} & {*VERSIONS}, default=""
             )
-        if version == "1.0":
-            frame.headers = {name: each.strip(" ") for name, each in frame.headers.items()}
-        if not re.fullmatch(
-            r"\d{1,10}, ?\d{1,10}", beats := frame.text_header("heart-beat", default="0,0")
         ):
             raise invalid_frame_error(
-                f"heart-beat is {beats[:40]!a}, but must be milliseconds like 5000,5000"
+                f"accept-version is {offered_versions[:40]!a}, but must include 1.0, 1.1 or 1.2"
+            )
+        if version == "1.0":
+            frame.headers = {name: value.strip(" ") for name, value in frame.headers.items()}
+        if not re.fullmatch(
+            r"\d{1,10}, ?\d{1,10}",
+            heartbeat_header := frame.text_header("heart-beat", default="0,0"),
+        ):
+            raise invalid_frame_error(
+                f"heart-beat is {heartbeat_header[:40]!a}, but must be milliseconds like 5000,5000"
             )
         check_name("client-id", client_id := frame.text_header("client-id", default=""))
         await self._login.log_in(
@@ -159,7 +168,8 @@ class StompConnection(BaseMessagingConnection[StompError]):
         self._decoder.version = version
         self._is_connected = True
         self._client_heartbeat_ms, self._node_heartbeat_ms = (
-            each and max(each, HEART_BEAT_MS_MIN) for each in map(int, beats.split(","))
+            interval_ms and max(interval_ms, HEART_BEAT_MS_MIN)
+            for interval_ms in map(int, heartbeat_header.split(","))
         )
         response_headers = {"version": version, "server": "streamlog", "session": f"{session.id:x}"}
         response_headers["heart-beat"] = f"{self._node_heartbeat_ms},{self._client_heartbeat_ms}"
@@ -169,7 +179,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
     async def _handle_frame(self, frame: StompFrame, session: MessagingSession) -> None:
         publisher = self._channel.publisher
         receipt = frame.text_header("receipt", default="")
-        first = publisher.published_count + 1
+        first_message_number = publisher.published_count + 1
         is_batched = frame.command in ("SEND", "ACK", "NACK")
         if (
             self._first_publish_error
@@ -194,12 +204,14 @@ class StompConnection(BaseMessagingConnection[StompError]):
                 await self._publisher.handle_commit_or_abort(frame)
             case "DISCONNECT":
                 await session.close_and_wait()
-            case other:
+            case unknown_command:
                 raise invalid_frame_error(
-                    f"{other[:40]!a} is not a command that a connected client may send"
+                    f"{unknown_command[:40]!a} is not a command that a connected client may send"
                 )
         if "receipt" in frame.headers:
-            self._pending_receipts.append((receipt, range(first, publisher.published_count + 1)))
+            self._pending_receipts.append(
+                (receipt, range(first_message_number, publisher.published_count + 1))
+            )
         if not is_batched or len(self._pending_receipts) >= RECEIPTS_MAX:
             await self._send_receipts()
         if frame.command == "DISCONNECT":
@@ -220,15 +232,17 @@ class StompConnection(BaseMessagingConnection[StompError]):
             self._has_unflushed_acks = False
         if self._close_reason is not None:  # A closed channel does not report refusals.
             raise HangUp
-        refused = self._first_publish_error
+        publish_error = self._first_publish_error
         receipts = self._pending_receipts
         self._pending_receipts = []
-        for receipt, numbers in receipts:
-            if refused and refused[0] < numbers.stop:
-                raise StompError(refused[1], receipt if refused[0] in numbers else None)
+        for receipt, message_numbers in receipts:
+            if publish_error and publish_error[0] < message_numbers.stop:
+                raise StompError(
+                    publish_error[1], receipt if publish_error[0] in message_numbers else None
+                )
             self._send_frame("RECEIPT", {"receipt-id": receipt})
-        if refused:
-            raise StompError(refused[1])
+        if publish_error:
+            raise StompError(publish_error[1])
 
     def _send_frame(self, command: str, headers: dict[str, str], body: bytes = b"") -> None:
         self._write_frames(encode(self._decoder.version, command, headers, body))
@@ -242,8 +256,8 @@ class StompConnection(BaseMessagingConnection[StompError]):
     def _release_protocol_state(self) -> None:
         if self._is_connected:
             self._channel.close()
-            for each in self._publisher.transactions.values():
-                each.discard()
+            for transaction in self._publisher.transactions.values():
+                transaction.discard()
             del self._channel, self._subscriptions, self._publisher
 
     def _to_protocol_error(self, error: StreamlogError) -> StompError:
@@ -290,20 +304,22 @@ class StompConnection(BaseMessagingConnection[StompError]):
     def deliver(
         self,
         consumer: ChannelConsumer,
-        first: int,
+        first_delivery_number: int,
         records: Sequence[Record],
         *,
         redelivered: bool,
         failures: int,
     ) -> None:
         frames = self._subscriptions.encode_messages(
-            consumer.tag, first, records, redelivered=redelivered
+            consumer.tag, first_delivery_number, records, redelivered=redelivered
         )
         self._write_frames(*frames)
 
     def on_cancelled(self, consumer: ChannelConsumer) -> None:
-        why = f"the subscription {consumer.tag!a} has ended: {consumer.cancellation_reason}"
-        self.close(StreamlogError(Reason.UNKNOWN_QUEUE, why))
+        error_message = (
+            f"the subscription {consumer.tag!a} has ended: {consumer.cancellation_reason}"
+        )
+        self.close(StreamlogError(Reason.UNKNOWN_QUEUE, error_message))
 
     def on_failed(self, error: StreamlogError) -> None:
         self.close(error)

@@ -33,9 +33,9 @@ cannot break the frame.
 """
 
 
-def invalid_frame_error(why: str) -> StreamlogError:
+def invalid_frame_error(message: str) -> StreamlogError:
     """Return the error for a frame that is malformed or not allowed."""
-    return StreamlogError(Reason.INVALID_REQUEST, why)
+    return StreamlogError(Reason.INVALID_REQUEST, message)
 
 
 @dataclass(slots=True)
@@ -168,17 +168,20 @@ class StompDecoder:
         return name, value
 
 
-def _unescape(found: re.Match[str]) -> str:
-    if found[0] not in _UNESCAPED:
+def _unescape(match: re.Match[str]) -> str:
+    if match[0] not in _UNESCAPED:
         raise invalid_frame_error(
-            f"a header has the unknown escape {found[0]!a}; double each backslash"
+            f"a header has the unknown escape {match[0]!a}; double each backslash"
         )
-    return _UNESCAPED[found[0]]
+    return _UNESCAPED[match[0]]
 
 
 def encode(version: str, command: str, headers: dict[str, str], body: bytes = b"") -> bytes:
     """Encode a STOMP frame, escaping its headers as this STOMP version requires."""
-    values = _ESCAPES[version or "1.0"]
-    names = _ESCAPES[max(version, "1.1")]
-    lines = [f"{name.translate(names)}:{each.translate(values)}" for name, each in headers.items()]
+    value_escapes = _ESCAPES[version or "1.0"]
+    name_escapes = _ESCAPES[max(version, "1.1")]
+    lines = [
+        f"{name.translate(name_escapes)}:{value.translate(value_escapes)}"
+        for name, value in headers.items()
+    ]
     return b"%b\n\n%b\0" % ("\n".join((command, *lines)).encode(errors="replace"), body)

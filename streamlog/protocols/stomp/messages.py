@@ -88,17 +88,23 @@ def to_stomp_headers(envelope: Envelope, body: bytes) -> dict[str, str]:
     Headers that differ between subscribers, such as `subscription`, are not included.
     """
     properties = envelope.properties
-    own = envelope.headers or {}
+    envelope_headers = envelope.headers or {}
     headers = {
-        name: header_text(each) for name, each in own.items() if name not in _UNFORWARDED_HEADERS
+        name: header_text(value)
+        for name, value in envelope_headers.items()
+        if name not in _UNFORWARDED_HEADERS
     }
     headers |= {
-        name: str(properties[of]) for name, of in _PROPERTY_BY_HEADER.items() if of in properties
+        name: str(properties[property_name])
+        for name, property_name in _PROPERTY_BY_HEADER.items()
+        if property_name in properties
     }
     if properties.get("delivery_mode") == 2:
         headers["persistent"] = "true"
-    if to := properties.get("reply_to"):
-        headers["reply-to"] = to if to.startswith("/") else to_destination(*parse_reply_address(to))
+    if reply_to := properties.get("reply_to"):
+        headers["reply-to"] = (
+            reply_to if reply_to.startswith("/") else to_destination(*parse_reply_address(reply_to))
+        )
     if not envelope.protocol_details.startswith(TEXT_BODY_MARKER) or 0 in body:
         headers["content-length"] = str(len(body))
     return headers

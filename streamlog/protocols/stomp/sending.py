@@ -43,9 +43,9 @@ class StompPublisher:
         subscriptions = self._subscriptions
         headers = frame.headers
         transaction = self._find_transaction(frame) if "transaction" in headers else None
-        if (claimed := frame.text_header("user-id", default=self._user)) != self._user:
+        if (claimed_user := frame.text_header("user-id", default=self._user)) != self._user:
             raise invalid_frame_error(
-                f"user-id is {claimed!a}, but the connection's user is {self._user!a}"
+                f"user-id is {claimed_user!a}, but the connection's user is {self._user!a}"
             )
         if (reply_to := frame.text_header("reply-to", default="")).startswith(TEMPORARY_PREFIXES):
             headers["reply-to"] = await subscriptions.ensure_reply_queue(reply_to)

@@ -146,29 +146,40 @@ class StompSubscriptions:
 
     async def unsubscribe(self, frame: StompFrame) -> None:
         """Handle UNSUBSCRIBE. A durable subscription is also deleted if the frame's headers name it."""
-        name = frame.text_header(*_DURABLE_NAME_HEADERS, default="")
-        tag = frame.text_header("id", "destination", default="" if name else None)
+        durable_name = frame.text_header(*_DURABLE_NAME_HEADERS, default="")
+        tag = frame.text_header("id", "destination", default="" if durable_name else None)
         if "id" not in frame.headers:
             tag = next(
-                (key for key, each in self._subscriber_by_id.items() if each.destination == tag),
+                (
+                    key
+                    for key, candidate in self._subscriber_by_id.items()
+                    if candidate.destination == tag
+                ),
                 tag,
             )
-        if known := self._subscriber_by_id.get(tag):
+        if subscriber := self._subscriber_by_id.get(tag):
             await self._cancel_subscription(tag)
-        if name:
+        if durable_name:
             await self.endpoints.unsubscribe(self._parse_subscription_options(frame, ""))
-        elif known is None:
+        elif subscriber is None:
             raise invalid_frame_error(f"the connection has no subscription with the id {tag!a}")
-        elif frame.bool_header("durable", "persistent") and known.interest.is_durable:
-            await self.endpoints.unsubscribe(known.interest)
-        if known and known.consumer.link.failure:  # Its queue is gone, so nothing may time out.
-            left = [
+        elif frame.bool_header("durable", "persistent") and subscriber.interest.is_durable:
+            await self.endpoints.unsubscribe(subscriber.interest)
+        if (
+            subscriber and subscriber.consumer.link.failure
+        ):  # Its queue is gone, so nothing may time out.
+            unacked_numbers = [
                 number
-                for number, each in self._subscriber_by_unacked_delivery.items()
-                if each is known
+                for number, recipient in self._subscriber_by_unacked_delivery.items()
+                if recipient is subscriber
             ]
             self._channel.settle(
-                [n for each in left for n in self.pop_unacknowledged(each)], "unseen"
+                [
+                    number
+                    for unacked_number in unacked_numbers
+                    for number in self.pop_unacknowledged(unacked_number)
+                ],
+                "unseen",
             )
 
     async def _cancel_subscription(self, tag: str) -> None:
@@ -176,21 +187,23 @@ class StompSubscriptions:
         del self._subscriber_by_id[tag]
 
     def encode_messages(
-        self, tag: str, first: int, records: Sequence[Record], *, redelivered: bool
+        self, tag: str, first_number: int, records: Sequence[Record], *, redelivered: bool
     ) -> Iterator[bytes]:
         """Yield a MESSAGE for each record, and remember those that need an ACK."""
         subscriber = self._subscriber_by_id[tag]
-        for number, record in enumerate(records, first):
+        for number, record in enumerate(records, first_number):
             envelope = Envelope.from_record(record)
             body = record.value
             source = envelope.exchange, envelope.routing_key
-            is_other = envelope.exchange and source != (
+            has_other_source = envelope.exchange and source != (
                 subscriber.address.exchange,
                 subscriber.address.key,
             )
             headers = {
                 "subscription": tag,
-                "destination": to_destination(*source) if is_other else subscriber.destination,
+                "destination": to_destination(*source)
+                if has_other_source
+                else subscriber.destination,
                 "message-id": f"{self._message_id_prefix}{number}",
                 "redelivered": "true" if redelivered else "false",
             }
@@ -220,9 +233,13 @@ class StompSubscriptions:
         numbers = [number] if subscriber.cumulative_unacked is None else []
         while subscriber.cumulative_unacked and subscriber.cumulative_unacked[0] <= number:
             numbers.append(subscriber.cumulative_unacked.popleft())
-        for each in numbers:
-            del self._subscriber_by_unacked_delivery[each]
-        return [each for each in numbers if each in self._channel.unsettled]
+        for settled_number in numbers:
+            del self._subscriber_by_unacked_delivery[settled_number]
+        return [
+            settled_number
+            for settled_number in numbers
+            if settled_number in self._channel.unsettled
+        ]
 
 
 def queue_arguments_of(frame: StompFrame) -> Table:
@@ -230,11 +247,11 @@ def queue_arguments_of(frame: StompFrame) -> Table:
 
     Their values are validated later, by the messaging core.
     """
-    found = Table()
+    arguments = Table()
     for name in filter(frame.headers.__contains__, _ARGUMENT_HEADERS):
-        found[name] = text = frame.text_header(name)
+        arguments[name] = text = frame.text_header(name)
         if name == "x-single-active-consumer":
-            found[name] = frame.bool_header(name)
+            arguments[name] = frame.bool_header(name)
         elif re.fullmatch(r"-?\d+", text) and not name.startswith("x-dead-letter"):
-            found[name] = int(text)
-    return found
+            arguments[name] = int(text)
+    return arguments

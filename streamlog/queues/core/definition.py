@@ -28,20 +28,22 @@ _NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
 def check_queue_name(name: str) -> None:
     """Raise INVALID_REQUEST unless the name is valid."""
     if not _NAME.fullmatch(name):
-        why = f"queue name {name[:255]!a} is not allowed: 1 to 200 characters of [a-zA-Z0-9._-]"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"queue name {name[:255]!a} is not allowed: 1 to 200 characters of [a-zA-Z0-9._-]"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
-def check_range(name: str, value: int, least: int, most: int) -> None:
-    """Raise INVALID_REQUEST unless `least <= value <= most`."""
-    if not least <= value <= most:
-        why = f"{name} is {value}, allowed are {least} to {most}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+def check_range(name: str, value: int, minimum: int, maximum: int) -> None:
+    """Raise INVALID_REQUEST unless `minimum <= value <= maximum`."""
+    if not minimum <= value <= maximum:
+        error_message = f"{name} is {value}, allowed are {minimum} to {maximum}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def bound_topics(definition: QueueDefinition) -> list[str]:
     """Return the topics that the queue reads, without duplicates."""
-    return list(dict.fromkeys(each.topic for each in definition.bindings))
+    return list(dict.fromkeys(binding.topic for binding in definition.bindings))
 
 
 def referenced_topics(definition: QueueDefinition) -> list[str]:
@@ -53,23 +55,26 @@ def referenced_topics(definition: QueueDefinition) -> list[str]:
 def required_permissions(definition: QueueDefinition) -> list[Permission]:
     """Return the permissions that a user needs to create or alter a queue with this valid definition."""
     topics = bound_topics(definition)
-    needed = [Permission(operation=Operation.READ, topic=name) for name in topics]
-    if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC):
-        needed.append(Permission(operation=Operation.WRITE, topic=dead_letters))
+    permissions = [Permission(operation=Operation.READ, topic=name) for name in topics]
+    if dead_letter_topic := definition.settings.get(DEAD_LETTER_TOPIC):
+        permissions.append(Permission(operation=Operation.WRITE, topic=dead_letter_topic))
     if HOLD_RETENTION in definition.settings:
-        needed += (Permission(operation=Operation.ALTER_CONFIGS, topic=name) for name in topics)
-    return needed
+        permissions += (
+            Permission(operation=Operation.ALTER_CONFIGS, topic=name) for name in topics
+        )
+    return permissions
 
 
-def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
+def changes_owner(old_definition: QueueDefinition, new_definition: QueueDefinition) -> bool:
     """Return whether altering a queue's definition makes the user who does so the queue's owner.
 
     That is the case if the change affects what the queue reads, writes or retains. Other changes keep
     the owner, because an administrator who only pauses a queue would otherwise lend it an
     administrator's permissions.
     """
-    return before.bindings != after.bindings or any(
-        before.settings.get(key) != after.settings.get(key) for key in _OWNER_SETTINGS
+    return old_definition.bindings != new_definition.bindings or any(
+        old_definition.settings.get(key) != new_definition.settings.get(key)
+        for key in _OWNER_SETTINGS
     )
 
 
@@ -81,11 +86,11 @@ def validated_definition(definition: QueueDefinition) -> QueueDefinition:
     for name in referenced_topics(definition):
         check_topic_name(name)
         check_not_internal(name)
-    for each in definition.bindings:
-        check_filter(each.filter)
+    for binding in definition.bindings:
+        check_filter(binding.filter)
     if config.dead_letter_topic in bound_topics(definition):
-        allowed = "a topic that the queue does not read"
-        raise invalid_value_error(DEAD_LETTER_TOPIC, config.dead_letter_topic, allowed)
+        allowed_values = "a topic that the queue does not read"
+        raise invalid_value_error(DEAD_LETTER_TOPIC, config.dead_letter_topic, allowed_values)
     if config.dead_letter_expired and not config.dead_letter_topic:
         raise invalid_value_error("dead.letter.expired", "true", f"only with a {DEAD_LETTER_TOPIC}")
     return QueueDefinition(
@@ -93,18 +98,20 @@ def validated_definition(definition: QueueDefinition) -> QueueDefinition:
     )
 
 
-def altered_definition(before: QueueDefinition, request: AlterQueueRequest) -> QueueDefinition:
+def altered_definition(
+    old_definition: QueueDefinition, request: AlterQueueRequest
+) -> QueueDefinition:
     """Apply the request to a copy of the definition and validate it. Raises StreamlogError."""
-    after = deepcopy(before)
+    new_definition = deepcopy(old_definition)
     for key in request.reset_settings:
         if key not in QUEUE_SETTINGS:
             raise unknown_key_error(key, QUEUE_SETTINGS, "a queue")
-        if key in after.settings:
-            del after.settings[key]
+        if key in new_definition.settings:
+            del new_definition.settings[key]
     for key in request.remove_labels:
-        if key in after.labels:
-            del after.labels[key]
+        if key in new_definition.labels:
+            del new_definition.labels[key]
     if request.definition.bindings:
-        after.ClearField("bindings")
-    after.MergeFrom(request.definition)
-    return validated_definition(after)
+        new_definition.ClearField("bindings")
+    new_definition.MergeFrom(request.definition)
+    return validated_definition(new_definition)

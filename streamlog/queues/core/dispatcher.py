@@ -111,8 +111,8 @@ class QueueDispatcher:
         self._moved_cursors: dict[PartitionId, tuple[int, ...]] = {}
         self._changed_resolved_offsets: dict[PartitionId, ResolvedOffsets] = {}
         self._is_redefined = False
-        reserved = self.head.reservation
-        lasts_until_ms = _restarted_deadline_ms(reserved.duration_ms, reserved.until_ms, now)
+        reservation = self.head.reservation
+        lasts_until_ms = _restarted_deadline_ms(reservation.duration_ms, reservation.until_ms, now)
         self.reservation = LeaseReservation(self.head, lasts_until_ms)
         for id_ in sorted(stored.messages):
             delivery = self.open_messages.delivery_of(id_)
@@ -120,8 +120,8 @@ class QueueDispatcher:
                 self.open_messages.set_timer(
                     id_, _restarted_deadline_ms(delivery.duration_ms, delivery.until_ms, now)
                 )
-            elif delivery is NEVER_DELIVERED and id_ < reserved.ids_end:
-                self.open_messages.split(id_, reserved.ids_end - id_)
+            elif delivery is NEVER_DELIVERED and id_ < reservation.ids_end:
+                self.open_messages.split(id_, reservation.ids_end - id_)
                 self._lease_to_unknown_worker(id_, lasts_until_ms, now)
             elif delivery.phase == READY:
                 self._schedule_expiry(id_, now)
@@ -138,16 +138,20 @@ class QueueDispatcher:
         )
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
-        opened, deliveries, closed = self.open_messages.take_changes()
+        opened_rows, deliveries, closed_ids = self.open_messages.take_changes()
         while self.postponed.changed_partitions:  # A partition's ranges are stored with its cursor.
             partition, _ = self.postponed.changed_partitions.popitem()
             self._moved_cursors[partition] = self.cursors.get(partition, ())
-        change = build_change(self.head, self._moved_cursors, opened, deliveries)
+        change = build_change(self.head, self._moved_cursors, opened_rows, deliveries)
         if self.postponed:
             add_postponed_ranges(
-                change, {at: self.postponed.ranges_of(at) for at in self._moved_cursors}
+                change,
+                {
+                    partition: self.postponed.ranges_of(partition)
+                    for partition in self._moved_cursors
+                },
             )
-        change.closed.extend(closed)
+        change.closed.extend(closed_ids)
         add_resolved_dead_letters(change, self._changed_resolved_offsets)
         self._changed_resolved_offsets.clear()
         if self._is_redefined:
@@ -204,40 +208,50 @@ class QueueDispatcher:
         if len(set(offsets)) <= 1 and self.head.passed_over:
             self.head.passed_over.pop(partition_map_key(partition), None)
 
-    def advance_cursor(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
+    def advance_cursor(
+        self, partition: PartitionId, offsets: tuple[int, ...], processed_count: int
+    ) -> int:
         """Advance the read position in a partition, and return how many offsets will never be read.
 
-        The position has an offset for each priority. `seen` is the number of offsets that the caller
+        The position has an offset for each priority. `processed_count` is the number of offsets that the caller
         has processed. Any other offsets that the highest priority has passed are left for the lower
         priorities, and count as never read once they no longer fit between the lowest and the highest
         of the offsets.
         """
-        before = self.cursors[partition]
+        old_offsets = self.cursors[partition]
         key = partition_map_key(partition)
-        passed_over = self._passed_over_count(partition) + max(offsets) - max(before) - seen
-        between = max(offsets) - min(offsets)
-        is_exact = min(before) == max(before) or key in self.head.passed_over
+        passed_over_count = (
+            self._passed_over_count(partition) + max(offsets) - max(old_offsets) - processed_count
+        )
+        offset_spread = max(offsets) - min(offsets)
+        is_exact = min(old_offsets) == max(old_offsets) or key in self.head.passed_over
         self.set_cursor(partition, offsets)
-        if is_exact and between:
-            self.head.passed_over[key] = max(0, min(passed_over, between))
-        return max(0, passed_over - between) if is_exact or not seen else 0
+        if is_exact and offset_spread:
+            self.head.passed_over[key] = max(0, min(passed_over_count, offset_spread))
+        return max(0, passed_over_count - offset_spread) if is_exact or not processed_count else 0
 
     def skip_to(self, partition: PartitionId, offset: int) -> int:
         """Advance a partition's read position to `offset`, and return the count of skipped offsets."""
         cursor = self.cursors[partition]
-        skipped = self.postponed.keep_only_offsets(partition, start=offset) if self.postponed else 0
+        skipped_count = (
+            self.postponed.keep_only_offsets(partition, start=offset) if self.postponed else 0
+        )
         if min(cursor) >= offset:
-            return skipped
-        return skipped + self.advance_cursor(
-            partition, tuple(max(each, offset) for each in cursor), 0
+            return skipped_count
+        return skipped_count + self.advance_cursor(
+            partition, tuple(max(cursor_offset, offset) for cursor_offset in cursor), 0
         )
 
     def unread_count(self, partition: PartitionId, end: int) -> int:
         """Return how many offsets below the end of the log the queue has not processed."""
-        unread = max(0, end - max(self.cursors[partition])) + self._passed_over_count(partition)
+        unread_count = max(0, end - max(self.cursors[partition])) + self._passed_over_count(
+            partition
+        )
         if self.postponed:
-            unread += sum(each.messages for each in self.postponed.ranges_of(partition))
-        return unread
+            unread_count += sum(
+                postponed_range.messages for postponed_range in self.postponed.ranges_of(partition)
+            )
+        return unread_count
 
     def _passed_over_count(self, partition: PartitionId) -> int:
         """Return how many offsets the top priority's reader has passed and left to lower priorities."""
@@ -252,15 +266,17 @@ class QueueDispatcher:
         Return the number of unfinished messages that this removes.
         """
         if partition in self.cursors:
-            self.set_cursor(partition, tuple(min(each, end) for each in self.cursors[partition]))
+            self.set_cursor(
+                partition, tuple(min(offset, end) for offset in self.cursors[partition])
+            )
         self.reservation.forget_partition(partition)
         self._split_at(partition, end)
-        lost = [
+        lost_ids = [
             id_
             for id_, row in self.open_messages.messages.items()
             if row.partition_id == partition and row.offset >= end
         ]
-        return sum(map(self.open_messages.close_row, lost)) + self.postponed.keep_only_offsets(
+        return sum(map(self.open_messages.close_row, lost_ids)) + self.postponed.keep_only_offsets(
             partition, end=end
         )
 
@@ -273,8 +289,8 @@ class QueueDispatcher:
         for id_, row in list(self.open_messages.messages.items()):
             delivery = self.open_messages.delivery_of(id_)
             if row.partition_id in offsets and delivery.phase < DEAD and not delivery.holder:
-                skipped = max(0, offsets[row.partition_id] - row.offset)
-                self.total_increments["purged"] += min(row.length, skipped)
+                skipped_count = max(0, offsets[row.partition_id] - row.offset)
+                self.total_increments["purged"] += min(row.length, skipped_count)
                 self.open_messages.close_row(id_)
         for partition, offset in offsets.items():
             if partition in self.cursors:
@@ -312,10 +328,12 @@ class QueueDispatcher:
         if length < message.length:
             self.admit(message.subrange(length, message.length - length), now)
 
-    def set_resolved_dead_letters(self, partition: PartitionId, resolved: ResolvedOffsets) -> None:
+    def set_resolved_dead_letters(
+        self, partition: PartitionId, resolved_offsets: ResolvedOffsets
+    ) -> None:
         """Record which offsets of a dead-letter partition have been redriven or purged."""
-        self.resolved[partition] = self._changed_resolved_offsets[partition] = resolved
-        if not resolved.bounds:
+        self.resolved[partition] = self._changed_resolved_offsets[partition] = resolved_offsets
+        if not resolved_offsets.bounds:
             del self.resolved[partition]
 
     def drop_rows(self, ids: Iterable[int]) -> int:
@@ -324,21 +342,25 @@ class QueueDispatcher:
         Messages that are being sent to the dead-letter topic are kept, because they may already be
         stored there.
         """
-        held = self.open_messages
-        dropped = [i for i in ids if i in held.messages and i not in held.by_phase[SENDING]]
-        return sum(map(held.close_row, dropped))
+        open_messages = self.open_messages
+        droppable_ids = [
+            row_id
+            for row_id in ids
+            if row_id in open_messages.messages and row_id not in open_messages.by_phase[SENDING]
+        ]
+        return sum(map(open_messages.close_row, droppable_ids))
 
     def drop_messages(self, ids: range) -> int:
         """Remove the unfinished messages among these ids from the queue, and return their number."""
         return self.drop_rows(
-            [first for first, _, row in self.isolate_rows(ids) if row is not None]
+            [first_id for first_id, _, row in self.isolate_rows(ids) if row is not None]
         )
 
     def drop_waiting_below(self, partition: PartitionId, start: int) -> int:
         """Drop a partition's ready and delayed messages below offset `start`, and return their number."""
         self._split_at(partition, start)
-        waiting = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
-        messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting)
+        waiting_ids = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
+        messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting_ids)
         return self.drop_rows(
             id_ for id_, row in messages if row.offset < start and row.partition_id == partition
         )
@@ -354,12 +376,12 @@ class QueueDispatcher:
 
     def process_timers(self, now: ClockReading) -> None:
         """Process the leases, delays and message expiries that are due."""
-        ended: set[int] = set()
+        ended_leases: set[int] = set()
         for id_ in self.open_messages.pop_timed_out(now.monotonic_ms):
             delivery = self.open_messages.delivery_of(id_)
             if delivery.phase == LEASED:
-                if delivery.lease not in ended:  # One dead worker must not trip the breaker.
-                    ended.add(delivery.lease)
+                if delivery.lease not in ended_leases:  # One dead worker must not trip the breaker.
+                    ended_leases.add(delivery.lease)
                     self.throttle.record_outcomes(
                         range(id_, id_ + 1), now.monotonic_ms, failed=True
                     )
@@ -405,38 +427,42 @@ class QueueDispatcher:
         `number` identifies the lease in the messages' receipts.
         """
         leases: list[RowLease] = []
-        held = self.open_messages
-        room = RECEIVE_BYTES_MAX
-        times = now.wall_ms + lessee.lease_ms, lessee.stored_lease_ms
-        left = count = self.throttle.allowed_now(count, now.monotonic_ms)
-        in_turn = held.in_delivery_order(lessee.partitions, several_per_key=lessee.several_per_key)
-        for id_ in held.ready_among(lessee.ids) if lessee.ids else in_turn:
-            size_bytes = held.messages[id_].size_bytes
-            before = held.delivery_of(id_)
-            fitting = max(room // max(1, size_bytes), 0 if leases else 1)
-            length = min(left, ids_end - id_, fitting)
-            if length <= 0 or (number == EARLY_LEASE and before is not NEVER_DELIVERED):
+        open_messages = self.open_messages
+        remaining_bytes = RECEIVE_BYTES_MAX
+        lease_times_ms = now.wall_ms + lessee.lease_ms, lessee.stored_lease_ms
+        remaining_count = count = self.throttle.allowed_now(count, now.monotonic_ms)
+        ordered_ids = open_messages.in_delivery_order(
+            lessee.partitions, several_per_key=lessee.several_per_key
+        )
+        for id_ in open_messages.ready_among(lessee.ids) if lessee.ids else ordered_ids:
+            size_bytes = open_messages.messages[id_].size_bytes
+            old_delivery = open_messages.delivery_of(id_)
+            fitting_count = max(remaining_bytes // max(1, size_bytes), 0 if leases else 1)
+            length = min(remaining_count, ids_end - id_, fitting_count)
+            if length <= 0 or (number == EARLY_LEASE and old_delivery is not NEVER_DELIVERED):
                 break
-            held.split(id_, length)
-            message = held.messages[id_]
-            first_at_ms = before.first_at_ms or now.wall_ms
-            leased = DeliveryState(LEASED, before.attempts + 1, number, first_at_ms, *times)
-            held.set_delivery(id_, leased)
-            held.set_timer(id_, now.monotonic_ms + lessee.lease_ms)
+            open_messages.split(id_, length)
+            message = open_messages.messages[id_]
+            first_at_ms = old_delivery.first_at_ms or now.wall_ms
+            new_delivery = DeliveryState(
+                LEASED, old_delivery.attempts + 1, number, first_at_ms, *lease_times_ms
+            )
+            open_messages.set_delivery(id_, new_delivery)
+            open_messages.set_timer(id_, now.monotonic_ms + lessee.lease_ms)
             if lessee.stream_id:
-                held.stream_leases[id_] = lessee
-            left = left - message.length
-            room = room - message.length * size_bytes
-            if before.attempts > 0:
+                open_messages.stream_leases[id_] = lessee
+            remaining_count = remaining_count - message.length
+            remaining_bytes = remaining_bytes - message.length * size_bytes
+            if old_delivery.attempts > 0:
                 self.total_increments["redeliveries"] += message.length
-            leases.append(RowLease(id_, message, leased, bool(before.first_at_ms)))
-            if not left:
+            leases.append(RowLease(id_, message, new_delivery, bool(old_delivery.first_at_ms)))
+            if not remaining_count:
                 break
         if leases:
             if not lessee.ids:
-                self.reservation.count_leases(count - left, now.monotonic_ms)
-            self.throttle.charge_deliveries(count - left, now.monotonic_ms)
-            self.total_increments["deliveries"] += count - left
+                self.reservation.count_leases(count - remaining_count, now.monotonic_ms)
+            self.throttle.charge_deliveries(count - remaining_count, now.monotonic_ms)
+            self.total_increments["deliveries"] += count - remaining_count
         return leases
 
     def settle(
@@ -474,8 +500,8 @@ class QueueDispatcher:
         """End the leases of a Consume stream that has closed, so that its messages are delivered next."""
         for id_ in [
             id_
-            for id_, each in self.open_messages.stream_leases.items()
-            if each.stream_id == session
+            for id_, lessee in self.open_messages.stream_leases.items()
+            if lessee.stream_id == session
         ]:
             self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
 
@@ -501,11 +527,11 @@ class QueueDispatcher:
 
         It had reserved them for delivery before a commit, and no worker has claimed them since.
         """
-        leased = (
+        leased_rows = (
             (id_, self.open_messages.delivery_of(id_))
             for id_ in self.open_messages.by_phase[LEASED]
         )
-        return [id_ for id_, each in leased if not (each.attempts or each.holder)]
+        return [id_ for id_, delivery in leased_rows if not (delivery.attempts or delivery.holder)]
 
     def release_unclaimed_messages(self, now: ClockReading) -> None:
         """Requeue the messages that the former coordinator reserved, now that no worker can have them."""
@@ -566,8 +592,10 @@ class QueueDispatcher:
             self.throttle.record_outcomes(ids, now.monotonic_ms, failed=True)
         if disposition == pb.DISPOSITION_EXTEND:
             lessee = self.open_messages.stream_leases.get(id_)
-            usual_ms = lessee.lease_ms if lessee else delivery.duration_ms
-            self._set_timed_phase(id_, LEASED, how.duration_ms if is_timed else usual_ms, now)
+            default_lease_ms = lessee.lease_ms if lessee else delivery.duration_ms
+            self._set_timed_phase(
+                id_, LEASED, how.duration_ms if is_timed else default_lease_ms, now
+            )
         elif disposition == pb.DISPOSITION_RELEASE:
             self.open_messages.set_delivery(id_, delivery._replace(attempts=delivery.attempts - 1))
             self._set_timed_phase(id_, DELAYED, how.duration_ms, now)
@@ -576,11 +604,11 @@ class QueueDispatcher:
                 id_, how.duration_ms, how.error or "its last delivery failed", now
             )
         elif disposition == pb.DISPOSITION_NACK:
-            for each in ids:  # Each message gets its own jitter.
-                self.open_messages.split(each, 1)
+            for message_id in ids:  # Each message gets its own jitter.
+                self.open_messages.split(message_id, 1)
                 delay_ms = self._backoff_ms(delivery.attempts)
                 self._retry_or_mark_dead(
-                    each, delay_ms, how.error or "its last delivery failed", now
+                    message_id, delay_ms, how.error or "its last delivery failed", now
                 )
         else:
             self._retry_or_mark_dead(id_, None, how.error or "rejected", now)
@@ -632,19 +660,19 @@ class QueueDispatcher:
 
     def _set_timed_phase(self, id_: int, phase: int, duration_ms: int, now: ClockReading) -> None:
         """Mark messages as LEASED or DELAYED, and set the timer that ends this after `duration_ms`."""
-        before = self.open_messages.delivery_of(id_)
+        old_delivery = self.open_messages.delivery_of(id_)
         until_ms = now.wall_ms + duration_ms
-        session = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
-        stored_ms = min(duration_ms, session.grace_ms) if session else duration_ms
+        lessee = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
+        stored_ms = min(duration_ms, lessee.grace_ms) if lessee else duration_ms
         self.open_messages.set_delivery(
-            id_, before._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms)
+            id_, old_delivery._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms)
         )
         self.open_messages.set_timer(id_, now.monotonic_ms + duration_ms)
 
     def _set_phase(self, id_: int, phase: int, error: str = "") -> None:
-        kept = error[:ERROR_BYTES_MAX].encode()[:ERROR_BYTES_MAX].decode(errors="ignore")
+        truncated_error = error[:ERROR_BYTES_MAX].encode()[:ERROR_BYTES_MAX].decode(errors="ignore")
         self.open_messages.set_delivery(
-            id_, self.open_messages.delivery_of(id_)._replace(phase=phase, error=kept)
+            id_, self.open_messages.delivery_of(id_)._replace(phase=phase, error=truncated_error)
         )
 
 

@@ -74,7 +74,7 @@ class OpenMessages:
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
         self.messages = stored.messages.copy()
         self._deliveries = stored.deliveries.copy()
-        self.runs = sorted(id_ for id_, each in self.messages.items() if each.run)
+        self.runs = sorted(id_ for id_, row in self.messages.items() if row.run)
         """The ids of the rows that are runs, in ascending order."""
         self.stream_leases: dict[int, LeaseOptions] = {}
         """The worker of each row whose lease ends with that worker's stream."""
@@ -136,8 +136,8 @@ class OpenMessages:
         if id_ in self.messages:
             return id_
         if index := bisect_left(self.runs, id_):
-            first = self.runs[index - 1]
-            return first if id_ < first + self.messages[first].run else None
+            first_id = self.runs[index - 1]
+            return first_id if id_ < first_id + self.messages[first_id].run else None
         return None
 
     def room(self, level: int, *, is_wanted: bool = False) -> int:
@@ -145,15 +145,15 @@ class OpenMessages:
 
         With `is_wanted`, a receiver is waiting for them, so the limit on reading ahead does not apply.
         """
-        at = self._levels[level]
-        room = self._level_limit - at.open
-        if self.postponed_keys and at.offered and not is_wanted:
+        level_state = self._levels[level]
+        free_count = self._level_limit - level_state.open
+        if self.postponed_keys and level_state.offered and not is_wanted:
             return 0  # Postponed messages are read twice, so read on only when workers need more.
         if not (is_wanted or self.on_phase_change):
-            if at.deliverable_bytes >= READ_AHEAD_BYTES:
+            if level_state.deliverable_bytes >= READ_AHEAD_BYTES:
                 return 0
-            room = min(room, READ_AHEAD_MESSAGES - at.deliverable_count)
-        return max(0, room)
+            free_count = min(free_count, READ_AHEAD_MESSAGES - level_state.deliverable_count)
+        return max(0, free_count)
 
     def is_full(self, message: MessageRange) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
@@ -173,21 +173,22 @@ class OpenMessages:
         It should if few of the key's messages are left in memory, and these priorities have room for
         more.
         """
-        top = len(self._levels) - 1
+        top_level = len(self._levels) - 1
         return len(self._ids_by_key.get(key_hash, ())) <= self._crowded_key_size // 2 and all(
-            self._levels[min(each, top)].open < self._level_limit for each in priorities
+            self._levels[min(priority, top_level)].open < self._level_limit
+            for priority in priorities
         )
 
     def is_blocked(self) -> bool:
         """Return whether a priority level has reached its share of max.open, yet can deliver nothing."""
-        return any(each.open >= self._level_limit and not each.offered for each in self._levels)
+        return any(level.open >= self._level_limit and not level.offered for level in self._levels)
 
-    def has_deliverable(self, only: PartitionFilter = None) -> bool:
-        """Return whether a message can be delivered now from the partitions in `only`, or from any."""
+    def has_deliverable(self, partition_filter: PartitionFilter = None) -> bool:
+        """Return whether a message can be delivered now from the partitions in `partition_filter`, or from any."""
         return (
             bool(self._deliverable_by_partition)
-            if only is None
-            else not only.isdisjoint(self._deliverable_by_partition)
+            if partition_filter is None
+            else not partition_filter.isdisjoint(self._deliverable_by_partition)
         )
 
     def deliverable_row_lengths(self) -> Iterator[tuple[int, int]]:
@@ -198,24 +199,30 @@ class OpenMessages:
         """Yield the messages that can be delivered now, as ranges in delivery order."""
         return (self.messages[id_] for level in reversed(self._levels) for id_ in level.offered)
 
-    def in_delivery_order(self, only: PartitionFilter, *, several_per_key: bool) -> Iterator[int]:
+    def in_delivery_order(
+        self, partition_filter: PartitionFilter, *, several_per_key: bool
+    ) -> Iterator[int]:
         """Yield the ids of the deliverable message ranges, in delivery order.
 
         The caller must lease each range before it asks for the next.
         """
         for level in reversed(self._levels):
-            if only is not None:
-                yield from (id_ for id_ in list(level.offered) if self._partition_of(id_) in only)
+            if partition_filter is not None:
+                yield from (
+                    id_
+                    for id_ in list(level.offered)
+                    if self._partition_of(id_) in partition_filter
+                )
                 continue
             while level.offered:
                 id_ = level.offered[0]
-                line = (
+                ids_of_key = (
                     self._ids_by_key.get(self.messages[id_].key_hash) if several_per_key else None
                 )
-                for each in line or (id_,):
-                    if self.delivery_of(each).phase != READY:
+                for row_id in ids_of_key or (id_,):
+                    if self.delivery_of(row_id).phase != READY:
                         break
-                    yield each
+                    yield row_id
 
     def ready_among(self, ids: Iterable[int]) -> Iterator[int]:
         """Yield those of the ids whose messages are ready, after splitting each off its range."""
@@ -233,25 +240,27 @@ class OpenMessages:
 
     def split(self, id_: int, length: int) -> None:
         """Split a range of messages after its first `length`. Both parts keep the delivery state."""
-        whole = self.messages[id_]
-        if length >= whole.length:
+        original_row = self.messages[id_]
+        if length >= original_row.length:
             return
-        rest = id_ + length
+        second_row_id = id_ + length
         delivery = self.delivery_of(id_)
-        self.messages[id_] = self._newly_opened[id_] = whole.subrange(0, length)
-        self.messages[rest] = self._newly_opened[rest] = whole.subrange(length, whole.run - length)
-        insort(self.runs, rest)
-        self.by_phase[delivery.phase][rest] = None
+        self.messages[id_] = self._newly_opened[id_] = original_row.subrange(0, length)
+        self.messages[second_row_id] = self._newly_opened[second_row_id] = original_row.subrange(
+            length, original_row.run - length
+        )
+        insort(self.runs, second_row_id)
+        self.by_phase[delivery.phase][second_row_id] = None
         if delivery is not NEVER_DELIVERED:
-            self._deliveries[rest] = self._changed[rest] = delivery
+            self._deliveries[second_row_id] = self._changed[second_row_id] = delivery
         if id_ in self._deadlines:
-            self.set_timer(rest, self._deadlines[id_])
+            self.set_timer(second_row_id, self._deadlines[id_])
         if id_ in self.stream_leases:
-            self.stream_leases[rest] = self.stream_leases[id_]
+            self.stream_leases[second_row_id] = self.stream_leases[id_]
         if level := self._level_by_deliverable_id.get(id_):
-            self._level_by_deliverable_id[rest] = level
-            level.offered.add(rest)
-            self._deliverable_by_partition[whole.topic_id, whole.partition] += 1
+            self._level_by_deliverable_id[second_row_id] = level
+            level.offered.add(second_row_id)
+            self._deliverable_by_partition[original_row.topic_id, original_row.partition] += 1
 
     def split_out_range(self, row: int, id_: int, length: int) -> None:
         """Split the range `row`, so that `length` messages from `id_` on form a range of their own."""
@@ -273,13 +282,13 @@ class OpenMessages:
 
     def set_delivery(self, id_: int, delivery: DeliveryState, *, keeps_timer: bool = False) -> None:
         """Set the delivery state of a range of messages. Cancel its timer unless `keeps_timer`."""
-        before = self.delivery_of(id_).phase
+        old_phase = self.delivery_of(id_).phase
         self._deliveries[id_] = self._changed[id_] = delivery
         if not keeps_timer:
             self._deadlines.pop(id_, None)
         if delivery.phase != LEASED:
             self.stream_leases.pop(id_, None)
-        self._update_indexes(id_, before, delivery.phase)
+        self._update_indexes(id_, old_phase, delivery.phase)
 
     def close_row(self, id_: int) -> int:
         """Remove a range of messages that the queue has finished with, and return its length."""
@@ -330,7 +339,7 @@ class OpenMessages:
         self._deadlines[id_] = deadline_ms
         heapq.heappush(self._timers, (deadline_ms, id_))
         if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD_MESSAGES:
-            self._timers = sorted((at_ms, each) for each, at_ms in self._deadlines.items())
+            self._timers = sorted((at_ms, row_id) for row_id, at_ms in self._deadlines.items())
 
     def next_timer_ms(self) -> float:
         """Return the earliest deadline, or infinity if there is none."""
@@ -344,42 +353,47 @@ class OpenMessages:
             del self._deadlines[id_ := self._timers[0][1]]
             yield id_
 
-    def _update_indexes(self, id_: int, before: int | None, after: int | None) -> None:
+    def _update_indexes(self, id_: int, old_phase: int | None, new_phase: int | None) -> None:
         """Update the indexes when messages change their phase, for example from READY to LEASED.
 
-        `before` is None for new messages, and `after` is None for finished ones.
+        `old_phase` is None for new messages, and `new_phase` is None for finished ones.
         """
         message = self.messages[id_]
         length = message.run or 1
         if self.on_phase_change:
-            self.on_phase_change(range(id_, id_ + length), before, after)
-        if before is None:
+            self.on_phase_change(range(id_, id_ + length), old_phase, new_phase)
+        if old_phase is None:
             self._level_of(message).open += length
         else:
-            del self.by_phase[before][id_]
-            self.counts[before] -= length
-        if after is None:
+            del self.by_phase[old_phase][id_]
+            self.counts[old_phase] -= length
+        if new_phase is None:
             self._level_of(message).open -= length
         else:
-            self.by_phase[after][id_] = None
-            self.counts[after] += length
-        if not (key := message.key_hash) or not self._is_ordered_by_key:
-            self._set_deliverable(id_, after == READY)
+            self.by_phase[new_phase][id_] = None
+            self.counts[new_phase] += length
+        if not (key_hash := message.key_hash) or not self._is_ordered_by_key:
+            self._set_deliverable(id_, new_phase == READY)
             return
-        line = self._ids_by_key.setdefault(key, deque())
-        was_in_line, is_in_line = (each is not None and each < DEAD for each in (before, after))
+        ids_of_key = self._ids_by_key.setdefault(key_hash, deque())
+        was_in_line, is_in_line = (
+            phase is not None and phase < DEAD for phase in (old_phase, new_phase)
+        )
         if is_in_line and not was_in_line:
-            line.append(id_)
+            ids_of_key.append(id_)
         elif was_in_line and not is_in_line:
-            line.remove(id_)
+            ids_of_key.remove(id_)
             self._set_deliverable(id_, False)
-        self._leased_by_key[key] += (1 if after == LEASED else 0) - (1 if before == LEASED else 0)
-        if line:
+        self._leased_by_key[key_hash] += (1 if new_phase == LEASED else 0) - (
+            1 if old_phase == LEASED else 0
+        )
+        if ids_of_key:
             self._set_deliverable(
-                line[0], line[0] in self.by_phase[READY] and not self._leased_by_key[key]
+                ids_of_key[0],
+                ids_of_key[0] in self.by_phase[READY] and not self._leased_by_key[key_hash],
             )
         else:
-            del self._ids_by_key[key], self._leased_by_key[key]
+            del self._ids_by_key[key_hash], self._leased_by_key[key_hash]
 
     def _set_deliverable(self, id_: int, is_offered: bool) -> None:
         if is_offered == (id_ in self._level_by_deliverable_id):
@@ -388,7 +402,7 @@ class OpenMessages:
         partition = self._partition_of(id_)
         if is_offered:
             level = self._level_of(message)
-            added = message.run or 1
+            count_change = message.run or 1
             self._level_by_deliverable_id[id_] = level
             level.offered.add(id_)
             self._deliverable_by_partition[partition] = (
@@ -396,12 +410,12 @@ class OpenMessages:
             )
         else:
             level = self._level_by_deliverable_id.pop(id_)
-            added = -(message.run or 1)
+            count_change = -(message.run or 1)
             level.offered.remove(id_)
-            if left := self._deliverable_by_partition.pop(partition) - 1:
-                self._deliverable_by_partition[partition] = left
-        level.deliverable_count += added
-        level.deliverable_bytes += added * message.size_bytes
+            if remaining_count := self._deliverable_by_partition.pop(partition) - 1:
+                self._deliverable_by_partition[partition] = remaining_count
+        level.deliverable_count += count_change
+        level.deliverable_bytes += count_change * message.size_bytes
 
     def _partition_of(self, id_: int) -> PartitionId:
         message = self.messages[id_]

@@ -80,7 +80,7 @@ class PendingEntryList:
         self._open_messages = dispatcher.open_messages
         self._index = _PendingIndex()
         self.holders = dict(stored.holders)
-        self.consumer_names = {each.id: name for name, each in self.holders.items()}
+        self.consumer_names = {consumer.id: name for name, consumer in self.holders.items()}
         self._changed: dict[bytes, StreamConsumer | None] = {}
         self.must_commit = False
         """Whether a commit is needed. A change of only the consumers' times waits for another commit."""
@@ -121,18 +121,22 @@ class PendingEntryList:
             del self.holders[name], self.consumer_names[holder.id]
             self._changed[name] = None
             self.must_commit = True
-        return sum(self.close(each, "purged") for each in ids)
+        return sum(self.close(pending_id, "purged") for pending_id in ids)
 
     def _evict_idle_consumer(self) -> None:
         if len(self.holders) < HOLDERS_MAX:
             return
-        idle = [(h.seen_at_ms, name) for name, h in self.holders.items() if not self.count(h.id)]
-        if not idle:
-            why = (
+        idle_consumers = [
+            (consumer.seen_at_ms, name)
+            for name, consumer in self.holders.items()
+            if not self.count(consumer.id)
+        ]
+        if not idle_consumers:
+            error_message = (
                 f"the group has {HOLDERS_MAX:,} consumers with pending entries, which is its limit"
             )
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
-        self.delete_consumer(min(idle)[1])
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
+        self.delete_consumer(min(idle_consumers)[1])
 
     def count(self, holder: int = ANY_HOLDER) -> int:
         """Return the number of one consumer's pending entries, or by default of the whole group's."""
@@ -174,14 +178,14 @@ class PendingEntryList:
         `time_ms` is the time part of the entry's stream id.
         """
         self._open_messages.split(row, 1)
-        first = self._open_messages.messages[row]
+        first_message = self._open_messages.messages[row]
         message = MessageRange(
-            first.topic_id,
-            first.partition,
-            first.offset,
-            first.size_bytes,
-            first.key_hash,
-            first.priority,
+            first_message.topic_id,
+            first_message.partition,
+            first_message.offset,
+            first_message.size_bytes,
+            first_message.key_hash,
+            first_message.priority,
             timestamp_ms=time_ms,
             expires_at_ms=0,
         )
@@ -195,11 +199,14 @@ class PendingEntryList:
     ) -> None:
         """Record another delivery of a pending entry, to the same consumer or to another."""
         row = self._index.rows[id_[1]]
-        before = self.delivery(id_)
-        self._index.remove(self.message(id_), before)
+        old_delivery = self.delivery(id_)
+        self._index.remove(self.message(id_), old_delivery)
         self._dispatcher.total_increments["redeliveries"] += 1
         self._set_delivery(
-            row, before._replace(attempts=deliveries, lease=call_id, until_ms=at_ms, holder=holder)
+            row,
+            old_delivery._replace(
+                attempts=deliveries, lease=call_id, until_ms=at_ms, holder=holder
+            ),
         )
 
     def release(self, id_: PendingId) -> None:

@@ -39,8 +39,10 @@ class PostponedKeys:
         self._ranges: dict[PartitionKey, dict[int, PostponedRange]] = {}
         """The ranges of each key, by priority. The keys are in round-robin order."""
         for partition, ranges in stored.items():
-            for each in ranges:
-                self._ranges.setdefault((partition, each.key_hash), {})[each.priority] = each
+            for postponed_range in ranges:
+                self._ranges.setdefault((partition, postponed_range.key_hash), {})[
+                    postponed_range.priority
+                ] = postponed_range
         open_messages.postponed_keys = self._ranges
         self.changed_partitions: dict[PartitionId, None] = {}
         """The partitions whose ranges the next change must store."""
@@ -50,7 +52,11 @@ class PostponedKeys:
 
     def ranges_of(self, partition: PartitionId) -> list[PostponedRange]:
         """Return a partition's offset ranges with postponed messages, for all keys and priorities."""
-        return [each for key in self._keys_of(partition) for each in self._ranges[key].values()]
+        return [
+            postponed_range
+            for key in self._keys_of(partition)
+            for postponed_range in self._ranges[key].values()
+        ]
 
     def postpone_if_crowded(self, message: MessageRange, *, may_begin: bool) -> bool:
         """Postpone a newly read message if its key is backed up, and return whether it was postponed.
@@ -70,10 +76,12 @@ class PostponedKeys:
         ranges = self._ranges[key]
         offset = message.offset
         priority = message.priority
-        known = ranges.get(priority) or PostponedRange(
+        postponed_range = ranges.get(priority) or PostponedRange(
             key[1], priority, offset, 0, 0, message.timestamp_ms
         )
-        ranges[priority] = known._replace(end=offset + 1, messages=known.messages + 1)
+        ranges[priority] = postponed_range._replace(
+            end=offset + 1, messages=postponed_range.messages + 1
+        )
         self.changed_partitions[key[0]] = None
         return True
 
@@ -91,7 +99,10 @@ class PostponedKeys:
 
     def first_postponed_offset(self, key: PartitionKey) -> int | None:
         """Return the offset of a key's first postponed message, or None if it has none."""
-        return min((each.start for each in self._ranges.get(key, {}).values()), default=None)
+        return min(
+            (postponed_range.start for postponed_range in self._ranges.get(key, {}).values()),
+            default=None,
+        )
 
     def key_hashes_starting_in(self, partition: PartitionId, offsets: range) -> list[int]:
         """Return the hashes of the keys whose postponed messages begin within these offsets."""
@@ -113,28 +124,35 @@ class PostponedKeys:
         Return how many postponed messages no longer exist. `messages` must have all messages at these
         offsets for the keys that `key_hashes_starting_in` returns.
         """
-        reached = dict.fromkeys(self.key_hashes_starting_in(partition, offsets), offsets.stop)
+        resume_offset_by_key = dict.fromkeys(
+            self.key_hashes_starting_in(partition, offsets), offsets.stop
+        )
         for message in messages:
-            if message.offset >= reached.get(message.key_hash, 0):
+            if message.offset >= resume_offset_by_key.get(message.key_hash, 0):
                 continue
             ranges = self._ranges[partition, message.key_hash]
-            known = ranges.get(message.priority)
-            if known is None or not known.start <= message.offset < known.end:
+            postponed_range = ranges.get(message.priority)
+            if (
+                postponed_range is None
+                or not postponed_range.start <= message.offset < postponed_range.end
+            ):
                 continue
             has_room = not (
                 self._open_messages.is_full(message) or self._open_messages.is_key_crowded(message)
             )
-            left = max(0, known.messages - 1) if has_room else known.messages
-            ranges[known.priority] = known._replace(
-                messages=left, timestamp_ms=message.timestamp_ms
+            remaining_count = (
+                max(0, postponed_range.messages - 1) if has_room else postponed_range.messages
+            )
+            ranges[postponed_range.priority] = postponed_range._replace(
+                messages=remaining_count, timestamp_ms=message.timestamp_ms
             )
             if has_room:
                 admit(message)
             else:
-                reached[message.key_hash] = message.offset
+                resume_offset_by_key[message.key_hash] = message.offset
         return sum(
-            self._trim_ranges((partition, each), start, OFFSETS_END)
-            for each, start in reached.items()
+            self._trim_ranges((partition, key_hash), start, OFFSETS_END)
+            for key_hash, start in resume_offset_by_key.items()
         )
 
     def keep_only_offsets(
@@ -149,19 +167,21 @@ class PostponedKeys:
 
     def _trim_ranges(self, key: PartitionKey, start: int, end: int) -> int:
         ranges = self._ranges[key]
-        dropped = 0
-        for known in list(ranges.values()):
-            kept = range(max(start, known.start), min(end, known.end))
-            left = min(known.messages, len(kept))
-            if kept != range(known.start, known.end):
+        dropped_count = 0
+        for postponed_range in list(ranges.values()):
+            kept_offsets = range(max(start, postponed_range.start), min(end, postponed_range.end))
+            remaining_count = min(postponed_range.messages, len(kept_offsets))
+            if kept_offsets != range(postponed_range.start, postponed_range.end):
                 self.changed_partitions[key[0]] = None
-            ranges[known.priority] = known._replace(start=kept.start, end=kept.stop, messages=left)
-            dropped += known.messages - left
-            if not kept:
-                del ranges[known.priority]
+            ranges[postponed_range.priority] = postponed_range._replace(
+                start=kept_offsets.start, end=kept_offsets.stop, messages=remaining_count
+            )
+            dropped_count += postponed_range.messages - remaining_count
+            if not kept_offsets:
+                del ranges[postponed_range.priority]
         if not ranges:
             del self._ranges[key]
-        return dropped
+        return dropped_count
 
     def _keys_of(self, partition: PartitionId) -> list[PartitionKey]:
         return [key for key in self._ranges if key[0] == partition]

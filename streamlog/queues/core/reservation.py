@@ -73,9 +73,13 @@ class LeaseReservation:
         Every lease that the former coordinator may have granted under it ends by `lasts_until_ms`.
         """
         self.offsets: dict[PartitionId, list[_ReservedOffsets]] = {}
-        for each in head.reservation.offsets:
-            reserved = _ReservedOffsets(each.offset, each.length, each.first_id)
-            self.offsets.setdefault((each.topic_id, each.partition), []).append(reserved)
+        for stored_range in head.reservation.offsets:
+            reserved_range = _ReservedOffsets(
+                stored_range.offset, stored_range.length, stored_range.first_id
+            )
+            self.offsets.setdefault((stored_range.topic_id, stored_range.partition), []).append(
+                reserved_range
+            )
         self.inherited_until_ms = lasts_until_ms if head.HasField("reservation") else None
         """The end of the former coordinator's early leases, or None once they are accounted for."""
         self.unreported_consumers = dict.fromkeys(head.reservation.consumers)
@@ -93,8 +97,8 @@ class LeaseReservation:
         partition = message.topic_id, message.partition
         self._last_read_at_ms[partition] = now_ms
         for offset, length, first_id in self.offsets.get(partition, ()):
-            if 0 <= (skipped := message.offset - offset) < length:
-                return first_id + skipped, min(message.length, length - skipped)
+            if 0 <= (offset_delta := message.offset - offset) < length:
+                return first_id + offset_delta, min(message.length, length - offset_delta)
         return None, message.length
 
     def count_leases(self, count: int, now_ms: float) -> None:
@@ -118,8 +122,8 @@ class LeaseReservation:
         return any(
             max(ids.start, first_id + max(0, min(cursors[partition]) - offset))
             < min(ids.stop, first_id + length)
-            for partition, reserved in self.offsets.items()
-            for offset, length, first_id in reserved
+            for partition, reserved_ranges in self.offsets.items()
+            for offset, length, first_id in reserved_ranges
         )
 
     def forget_partition(self, partition: PartitionId) -> None:
@@ -136,25 +140,27 @@ class LeaseReservation:
         self,
         head: QueueHead,
         cursors: Cursors,
-        offered: Iterable[tuple[int, int]],
+        deliverable_rows: Iterable[tuple[int, int]],
         consumers: Mapping[int, int],
         now_ms: float,
         wall_ms: int,
     ) -> None:
         """Renew the reservation, and write it into `head`, which is about to be committed.
 
-        `offered` has the first id and the length of each deliverable range of messages, by ascending
+        `deliverable_rows` has the first id and the length of each deliverable range of messages, by ascending
         id. `consumers` has the lease length of each Consume stream that should get messages before
         their commit.
         """
-        wanted = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased_count
+        target_count = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased_count
         self._leased_count = 0
         if self.inherited_until_ms is not None:
             head.reservation.consumers[:] = self.unreported_consumers
             del head.reservation.offsets[:]
         elif consumers and now_ms < self._last_leased_at_ms + RESERVATION_WINDOW_MS:
-            ids_end = _id_after(wanted, offered)
-            length = 2 * wanted if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
+            ids_end = _id_after(target_count, deliverable_rows)
+            length = (
+                2 * target_count if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
+            )
             self._renew_offsets(head, {} if ids_end else cursors, length, now_ms)
             lease_ms = max(consumers.values())
             ids_end = ids_end or head.next_message_id
@@ -170,9 +176,11 @@ class LeaseReservation:
             self._proposed_limits = _EarlyLeaseLimits()
             self.offsets = {}
             head.ClearField("reservation")
-        for (topic_id, number), reserved in self.offsets.items():
-            for each in reserved:
-                head.reservation.offsets.add(topic_id=topic_id, partition=number, **each._asdict())
+        for (topic_id, number), reserved_ranges in self.offsets.items():
+            for reserved_range in reserved_ranges:
+                head.reservation.offsets.add(
+                    topic_id=topic_id, partition=number, **reserved_range._asdict()
+                )
 
     def on_committed(self) -> None:
         """Record that the reservation from the last `propose` is committed, so that it may be used."""
@@ -184,17 +192,21 @@ class LeaseReservation:
             for partition, at_ms in self._last_read_at_ms.items()
             if now_ms < at_ms + RESERVATION_WINDOW_MS and partition in cursors
         }
-        before = self.offsets
+        old_offsets = self.offsets
         self.offsets = {}
         for partition in list(self._last_read_at_ms)[:PARTITIONS_MAX]:
             cursor = max(cursors[partition])
-            ranges = before.get(partition, ())
-            kept = [each for each in ranges if each.offset + each.length > cursor]
-            end = kept[-1].offset + kept[-1].length if kept else cursor
+            ranges = old_offsets.get(partition, ())
+            kept_ranges = [
+                reserved_range
+                for reserved_range in ranges
+                if reserved_range.offset + reserved_range.length > cursor
+            ]
+            end = kept_ranges[-1].offset + kept_ranges[-1].length if kept_ranges else cursor
             if end - cursor <= length // 2:
-                kept.append(_ReservedOffsets(end, length, head.next_message_id))
+                kept_ranges.append(_ReservedOffsets(end, length, head.next_message_id))
                 head.next_message_id += length
-            self.offsets[partition] = kept
+            self.offsets[partition] = kept_ranges
 
 
 def _id_after(count: int, rows: Iterable[tuple[int, int]]) -> int:

@@ -19,17 +19,19 @@ from streamlog.queues.core.state import (
 from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
-def change_from_backup(saved: QueueChange) -> QueueChange:
+def change_from_backup(saved_state: QueueChange) -> QueueChange:
     """Turn a queue's state from a backup into the state change that recreates the queue.
 
     A message that was leased is ready again, and that delivery does not count as an attempt. An entry
     that is pending for a Redis consumer stays pending, and an unfinished transaction is aborted. Raises
     StreamlogError if the state is not valid.
     """
-    check_queue_name(saved.head.name)
-    validated_definition(saved.definition)
-    change = deepcopy(saved)
-    holders = [0 if each == IN_TRANSACTION else each for each in saved.deliveries.holder]
+    check_queue_name(saved_state.head.name)
+    validated_definition(saved_state.definition)
+    change = deepcopy(saved_state)
+    holders = [
+        0 if holder == IN_TRANSACTION else holder for holder in saved_state.deliveries.holder
+    ]
     change.deliveries.holder[:] = holders if any(holders) else []
     _check_columns(change)
     change.head.revision = 1
@@ -37,8 +39,8 @@ def change_from_backup(saved: QueueChange) -> QueueChange:
     change.ClearField("session_locks")
     for name in ("outbox", "reservation", "recipients", "recovery_epochs"):
         change.head.ClearField(name)
-    for resolved in change.resolved:
-        resolved.recovery_epoch = 0
+    for resolved_offsets in change.resolved:
+        resolved_offsets.recovery_epoch = 0
     rows = change.deliveries
     for row, phase in enumerate(rows.phase):
         rows.lease[row] = 0
@@ -50,44 +52,48 @@ def change_from_backup(saved: QueueChange) -> QueueChange:
     return change
 
 
-def _check_columns(saved: QueueChange) -> None:
+def _check_columns(saved_state: QueueChange) -> None:
     """Refuse a saved state that the replicas could not replay, which would stop all their queues."""
-    opened = saved.opened
-    deliveries = saved.deliveries
-    names = MessageRange._fields if opened.run else MessageRange._fields[:-1]
-    states = DeliveryState._fields if deliveries.holder else DeliveryState._fields[:-1]
+    opened_rows = saved_state.opened
+    deliveries = saved_state.deliveries
+    message_fields = MessageRange._fields if opened_rows.run else MessageRange._fields[:-1]
+    delivery_fields = DeliveryState._fields if deliveries.holder else DeliveryState._fields[:-1]
     if not (
-        all(len(getattr(opened, name)) == len(opened.id) for name in names)
-        and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in states)
-        and all(len(cursor.offsets) == PRIORITY_LEVELS_MAX for cursor in saved.cursors)
-        and all(map(_has_valid_postponed_ranges, saved.cursors))
-        and max(opened.priority, default=0) < PRIORITY_LEVELS_MAX
+        all(len(getattr(opened_rows, name)) == len(opened_rows.id) for name in message_fields)
+        and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in delivery_fields)
+        and all(len(cursor.offsets) == PRIORITY_LEVELS_MAX for cursor in saved_state.cursors)
+        and all(map(_has_valid_postponed_ranges, saved_state.cursors))
+        and max(opened_rows.priority, default=0) < PRIORITY_LEVELS_MAX
         and max(deliveries.phase, default=0) <= SENDING
-        and frozenset(opened.id).issuperset(deliveries.id)
-        and not saved.deleted
-        and _has_valid_stream_consumers(saved)
+        and frozenset(opened_rows.id).issuperset(deliveries.id)
+        and not saved_state.deleted
+        and _has_valid_stream_consumers(saved_state)
     ):
-        why = f"the saved state of queue {saved.head.name} is not consistent"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"the saved state of queue {saved_state.head.name} is not consistent"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def _has_valid_postponed_ranges(cursor: Cursor) -> bool:
     """Return whether each range of postponed offsets lies below the read position of its priority."""
     return all(
-        each.priority < PRIORITY_LEVELS_MAX
-        and each.start < each.end <= cursor.offsets[each.priority]
-        for each in cursor.postponed
+        postponed_range.priority < PRIORITY_LEVELS_MAX
+        and postponed_range.start < postponed_range.end <= cursor.offsets[postponed_range.priority]
+        for postponed_range in cursor.postponed
     )
 
 
-def _has_valid_stream_consumers(saved: QueueChange) -> bool:
+def _has_valid_stream_consumers(saved_state: QueueChange) -> bool:
     """Return whether each pending Redis stream entry is leased once, to a consumer that exists."""
-    rows = saved.deliveries
-    offsets = dict(zip(saved.opened.id, saved.opened.offset, strict=True))
-    ids = {each.id for each in saved.holders if not each.deleted}
-    pending = [row for row, holder in enumerate(rows.holder) if holder]
+    rows = saved_state.deliveries
+    offsets_by_id = dict(zip(saved_state.opened.id, saved_state.opened.offset, strict=True))
+    consumer_ids = {consumer.id for consumer in saved_state.holders if not consumer.deleted}
+    pending_rows = [row for row, holder in enumerate(rows.holder) if holder]
     return (
-        len(ids) == len({each.name for each in saved.holders}) == len(saved.holders)
-        and all(rows.holder[row] in ids and rows.phase[row] == LEASED for row in pending)
-        and len({offsets[rows.id[row]] for row in pending}) == len(pending)
+        len(consumer_ids)
+        == len({consumer.name for consumer in saved_state.holders})
+        == len(saved_state.holders)
+        and all(
+            rows.holder[row] in consumer_ids and rows.phase[row] == LEASED for row in pending_rows
+        )
+        and len({offsets_by_id[rows.id[row]] for row in pending_rows}) == len(pending_rows)
     )

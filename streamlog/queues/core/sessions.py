@@ -46,10 +46,10 @@ class SessionStateBudget:
         queues = self._committed_queue_states()
         if not self._has_counted_all_queues:  # Some queues may not have started yet.
             self._has_counted_all_queues = True
-            for head in [each.head for each in queues.values() if each.session_states]:
+            for head in [queue.head for queue in queues.values() if queue.session_states]:
                 self.set_usage(head.name, head.session_user, head.session_bytes)
-        for deleted in [name for name in self._usage_by_queue if name not in queues]:
-            self.set_usage(deleted, "", 0)
+        for deleted_queue in [name for name in self._usage_by_queue if name not in queues]:
+            self.set_usage(deleted_queue, "", 0)
         if not self._memory_limit.may_take(user, added_bytes):
             raise StreamlogError(
                 Reason.METADATA_TOO_LARGE,
@@ -65,7 +65,9 @@ class StoredSessions:
     def __init__(self, stored: QueueState, budget: SessionStateBudget) -> None:
         self.locks = dict(stored.session_locks)
         self.states = dict(stored.session_states)
-        self._size_bytes = sum([_size_bytes(*each) for each in self.states.items()])
+        self._size_bytes = sum(
+            [_size_bytes(*session_entry) for session_entry in self.states.items()]
+        )
         self._changed_locks: dict[str, int] = {}
         self._changed_states: dict[str, bytes] = {}
         head = stored.head
@@ -85,20 +87,22 @@ class StoredSessions:
 
         All states of the queue count toward the share of `user`.
         """
-        added = _size_bytes(session, state) - _size_bytes(session, self.states.get(session, b""))
+        added_bytes = _size_bytes(session, state) - _size_bytes(
+            session, self.states.get(session, b"")
+        )
         if len(state) > STATE_BYTES_MAX:
-            why = f"the session's state has {len(state):,} bytes"
+            error_message = f"the session's state has {len(state):,} bytes"
             raise StreamlogError(
-                Reason.METADATA_TOO_LARGE, f"{why}, and the limit is {STATE_BYTES_MAX:,}"
+                Reason.METADATA_TOO_LARGE, f"{error_message}, and the limit is {STATE_BYTES_MAX:,}"
             )
-        if added > 0 and (total := self._size_bytes + added) > STATES_BYTES_MAX:
-            why = f"the states of the queue's sessions would have {total:,} bytes"
+        if added_bytes > 0 and (total_bytes := self._size_bytes + added_bytes) > STATES_BYTES_MAX:
+            error_message = f"the states of the queue's sessions would have {total_bytes:,} bytes"
             hint = f"the limit is {STATES_BYTES_MAX:,}; clear the states of finished sessions"
-            raise StreamlogError(Reason.METADATA_TOO_LARGE, f"{why}, and {hint}")
-        if added > 0:
-            self._budget.check_room(user, added)
+            raise StreamlogError(Reason.METADATA_TOO_LARGE, f"{error_message}, and {hint}")
+        if added_bytes > 0:
+            self._budget.check_room(user, added_bytes)
         self._user = user
-        self._size_bytes = self._size_bytes + added
+        self._size_bytes = self._size_bytes + added_bytes
         self._budget.set_usage(self._queue, user, self._size_bytes)
         self.states[session] = self._changed_states[session] = state
         if not state:

@@ -38,39 +38,60 @@ class StagedAcknowledgements:
         self._changed: dict[int, bytes] = {}
 
     def stage(
-        self, producer_id: int, staged: Staged, ids: Sequence[range], now: ClockReading
+        self, producer_id: int, staged_acks: Staged, ids: Sequence[range], now: ClockReading
     ) -> None:
         """Record that a transaction acknowledges these messages, and keep them from other workers.
 
         A repeated call does nothing. Raises CONDITION_FAILED, and records nothing, if somebody else has
         settled one of the messages.
         """
-        if (known := self.by_producer.get(producer_id)) and known.serial == staged.serial:
+        if (
+            existing_acks := self.by_producer.get(producer_id)
+        ) and existing_acks.serial == staged_acks.serial:
             return
-        self.apply_outcome(producer_id, staged.serial, now, commit=False)
-        held = self._queue.open_messages
+        self.apply_outcome(producer_id, staged_acks.serial, now, commit=False)
+        open_messages = self._queue.open_messages
         if not self._queue.head.HasField("group"):
             self._check_still_unsettled(ids)
             for row in self._open_rows(ids):
-                before = held.delivery_of(row)
-                history = max(1, before.attempts), before.lease, before.first_at_ms or now.wall_ms
-                held.set_delivery(row, DeliveryState(LEASED, *history, holder=IN_TRANSACTION))
-                held.stream_leases.pop(row, None)
-        staged.bounds.extend(bound for each in ids for bound in (each.start, each.stop))
-        self.by_producer[producer_id] = staged
-        self._changed[producer_id] = staged.SerializeToString()
+                old_delivery = open_messages.delivery_of(row)
+                history = (
+                    max(1, old_delivery.attempts),
+                    old_delivery.lease,
+                    old_delivery.first_at_ms or now.wall_ms,
+                )
+                open_messages.set_delivery(
+                    row, DeliveryState(LEASED, *history, holder=IN_TRANSACTION)
+                )
+                open_messages.stream_leases.pop(row, None)
+        staged_acks.bounds.extend(
+            bound for id_range in ids for bound in (id_range.start, id_range.stop)
+        )
+        self.by_producer[producer_id] = staged_acks
+        self._changed[producer_id] = staged_acks.SerializeToString()
 
     def staged_ids(self, except_producer: int = 0) -> set[int]:
         """Return the ids of the messages that open transactions have acknowledged.
 
         The transaction of `except_producer` is left out.
         """
-        others = (each.bounds for key, each in self.by_producer.items() if key != except_producer)
-        return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
+        bounds_of_others = (
+            staged_acks.bounds
+            for producer_id, staged_acks in self.by_producer.items()
+            if producer_id != except_producer
+        )
+        return {
+            id_
+            for bounds in bounds_of_others
+            for id_range in map(range, bounds[::2], bounds[1::2])
+            for id_ in id_range
+        }
 
     def _check_still_unsettled(self, ids: Sequence[range]) -> None:
         queue = self._queue
-        for _, _, row in [found for each in ids for found in queue.isolate_rows(each)]:
+        for _, _, row in [
+            isolated_row for id_range in ids for isolated_row in queue.isolate_rows(id_range)
+        ]:
             if (
                 row is None
                 or (delivery := queue.open_messages.delivery_of(row)).phase >= DEAD
@@ -90,23 +111,28 @@ class StagedAcknowledgements:
         An earlier transaction of the same producer is treated as aborted, because the marker with its
         outcome was lost.
         """
-        if (staged := self.by_producer.get(producer_id)) is None or staged.serial > serial:
+        if (
+            staged_acks := self.by_producer.get(producer_id)
+        ) is None or staged_acks.serial > serial:
             return
         queue = self._queue
-        held = self._queue.open_messages
-        bounds = staged.bounds
+        open_messages = self._queue.open_messages
+        bounds = staged_acks.bounds
         del self.by_producer[producer_id]
         self._changed[producer_id] = b""
         for row in self._open_rows(map(range, bounds[::2], bounds[1::2])):
-            if commit and staged.serial == serial:
+            if commit and staged_acks.serial == serial:
                 queue.total_increments["acknowledged"] += queue.drop_rows([row])
-            elif (delivery := held.delivery_of(row)).holder == IN_TRANSACTION:
-                held.set_delivery(row, delivery._replace(phase=DELAYED, holder=0))
-                held.set_timer(row, now.monotonic_ms)
+            elif (delivery := open_messages.delivery_of(row)).holder == IN_TRANSACTION:
+                open_messages.set_delivery(row, delivery._replace(phase=DELAYED, holder=0))
+                open_messages.set_timer(row, now.monotonic_ms)
 
     def _open_rows(self, ids: Iterable[range]) -> Iterator[int]:
         return (
-            row for each in ids for _, _, row in self._queue.isolate_rows(each) if row is not None
+            row
+            for id_range in ids
+            for _, _, row in self._queue.isolate_rows(id_range)
+            if row is not None
         )
 
     def add_changes(self, change: QueueChange) -> None:

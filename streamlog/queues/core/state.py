@@ -83,14 +83,14 @@ class MessageRange(NamedTuple):
         """The topic id and the partition number. Hot paths read the two fields directly, for speed."""
         return self.topic_id, self.partition
 
-    def subrange(self, skipped: int, length: int) -> MessageRange:
-        """Return the range of `length` messages that begins after this range's first `skipped`."""
+    def subrange(self, skip_count: int, length: int) -> MessageRange:
+        """Return the range of `length` messages that begins after this range's first `skip_count`."""
         if length == (self.run or 1):
             return self
         return MessageRange(
             self.topic_id,
             self.partition,
-            self.offset + skipped,
+            self.offset + skip_count,
             self.size_bytes,
             self.key_hash,
             self.priority,
@@ -102,7 +102,9 @@ class MessageRange(NamedTuple):
 
 def oldest_by_partition(messages: Iterable[MessageRange]) -> dict[PartitionId, MessageRange]:
     """Return the message with the lowest offset in each partition."""
-    return {(each.topic_id, each.partition): each for each in sorted(messages, reverse=True)}
+    return {
+        (message.topic_id, message.partition): message for message in sorted(messages, reverse=True)
+    }
 
 
 class DeliveryState(NamedTuple):
@@ -182,13 +184,15 @@ class QueueState:
 
     def first_unfinished(self) -> dict[PartitionId, int]:
         """Return the offset in each partition below which the queue has finished with all records."""
-        firsts = {at: min(cursor) for at, cursor in self.cursors.items()}
-        for at, ranges in self.postponed.items():
-            firsts[at] = min(firsts[at], *(each.start for each in ranges))
-        for each in self.messages.values():
-            if (at := (each.topic_id, each.partition)) in firsts:
-                firsts[at] = min(firsts[at], each.offset)
-        return firsts
+        first_offsets = {partition: min(cursor) for partition, cursor in self.cursors.items()}
+        for partition, ranges in self.postponed.items():
+            first_offsets[partition] = min(
+                first_offsets[partition], *(postponed_range.start for postponed_range in ranges)
+            )
+        for message in self.messages.values():
+            if (partition := (message.topic_id, message.partition)) in first_offsets:
+                first_offsets[partition] = min(first_offsets[partition], message.offset)
+        return first_offsets
 
     @property
     def head(self) -> QueueHead:
@@ -233,28 +237,31 @@ class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
 
     def decide(self, state: QueueStates, command: QueueChange) -> CommandDecision[QueueChange]:
         head = command.head
-        known = state.get(head.name)
+        existing_queue = state.get(head.name)
         if head.revision > 1:
-            before = known and (known.head.queue_id, known.head.revision + 1)
-            follows = before == (head.queue_id, head.revision)
-        elif known is None:
+            expected_id_and_revision = existing_queue and (
+                existing_queue.head.queue_id,
+                existing_queue.head.revision + 1,
+            )
+            should_apply = expected_id_and_revision == (head.queue_id, head.revision)
+        elif existing_queue is None:
             _check_queue_limit(state, head.name, command.owner.user)
-            follows = True
-        elif known.definition != command.definition:
-            why = f"queue {head.name} exists with other bindings, settings or labels"
-            raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": head.name})
+            should_apply = True
+        elif existing_queue.definition != command.definition:
+            error_message = f"queue {head.name} exists with other bindings, settings or labels"
+            raise StreamlogError(Reason.QUEUE_EXISTS, error_message, {"queue": head.name})
         else:
-            follows = False
-        return CommandDecision((command,) if follows else (), follows)
+            should_apply = False
+        return CommandDecision((command,) if should_apply else (), should_apply)
 
     def replay(self, state: QueueStates, record: QueueChange, offset: Position) -> QueueStates:
         name = record.head.name
-        after = dict(state)
+        new_state = dict(state)
         if record.deleted:
-            after.pop(name, None)
+            new_state.pop(name, None)
         else:
-            after[name] = _apply_change(state.get(name, _BLANK), record)
-        return after
+            new_state[name] = _apply_change(state.get(name, _BLANK), record)
+        return new_state
 
     def encode(self, record: QueueChange) -> bytes:
         return record.SerializeToString(deterministic=True)
@@ -267,13 +274,13 @@ class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
 
     def restore(self, data: bytes) -> QueueStates:
         queues = QueuesSnapshot.FromString(data).queues
-        return {each.head.name: _apply_change(_BLANK, each) for each in queues}
+        return {queue.head.name: _apply_change(_BLANK, queue) for queue in queues}
 
 
 def build_change(
     head: QueueHead,
     cursors: Cursors,
-    opened: Mapping[int, MessageRange],
+    opened_rows: Mapping[int, MessageRange],
     deliveries: Mapping[int, DeliveryState],
 ) -> QueueChange:
     """Build the `QueueChange` record that stores these read positions, messages and delivery states."""
@@ -283,7 +290,7 @@ def build_change(
             {"topic_id": topic_id, "partition": number, "offsets": offsets}
             for (topic_id, number), offsets in sorted(cursors.items())
         ],
-        opened=_to_columns(MessageRange, opened),
+        opened=_to_columns(MessageRange, opened_rows),
         deliveries=_to_columns(DeliveryState, deliveries),
     )
 
@@ -300,121 +307,137 @@ def add_postponed_ranges(
 ) -> None:
     """Add the offset ranges of postponed messages to each read position in a `QueueChange`."""
     for cursor in change.cursors if ranges else ():
-        for each in ranges.get((cursor.topic_id, cursor.partition), ()):
-            cursor.postponed.add(**each._asdict())
+        for postponed_range in ranges.get((cursor.topic_id, cursor.partition), ()):
+            cursor.postponed.add(**postponed_range._asdict())
 
 
 def add_resolved_dead_letters(
-    change: QueueChange, resolved: Mapping[PartitionId, ResolvedOffsets]
+    change: QueueChange, resolved_by_partition: Mapping[PartitionId, ResolvedOffsets]
 ) -> None:
     """Add the offsets of the redriven or purged dead letters to a `QueueChange`."""
-    for (topic_id, number), each in sorted(resolved.items()):
-        change.resolved.add(topic_id=topic_id, partition=number, **each._asdict())
+    for (topic_id, number), resolved_offsets in sorted(resolved_by_partition.items()):
+        change.resolved.add(topic_id=topic_id, partition=number, **resolved_offsets._asdict())
 
 
 def add_stream_consumers(
     change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]
 ) -> None:
     """Add the consumers of a Redis consumer group to a `QueueChange`. None marks a deleted consumer."""
-    for name, each in sorted(holders.items()):
-        change.holders.add(name=name, **(each._asdict() if each else {"deleted": True}))
+    for name, consumer in sorted(holders.items()):
+        change.holders.add(name=name, **(consumer._asdict() if consumer else {"deleted": True}))
 
 
 def _check_queue_limit(state: QueueStates, name: str, user: str) -> None:
     if len(state) < QUEUES_MAX:
         return
-    held = sum(each.owner.user == user for each in state.values())
-    if not shares.available_to_user(QUEUES_MAX, len(state), held):
-        why = f"the coordinator of {name} has {len(state)} queues, and its limit is {QUEUES_MAX}"
-        why += shares.describe_user_share(user, held)
-        raise StreamlogError(Reason.TOO_MANY_QUEUES, why, {"queue": name})
+    user_queue_count = sum(queue.owner.user == user for queue in state.values())
+    if not shares.available_to_user(QUEUES_MAX, len(state), user_queue_count):
+        error_message = (
+            f"the coordinator of {name} has {len(state)} queues, and its limit is {QUEUES_MAX}"
+        )
+        error_message += shares.describe_user_share(user, user_queue_count)
+        raise StreamlogError(Reason.TOO_MANY_QUEUES, error_message, {"queue": name})
 
 
-def _apply_change(before: QueueState, change: QueueChange) -> QueueState:
-    cursors = dict(before.cursors)
-    postponed = before.postponed
-    for each in change.cursors:
-        cursors[each.topic_id, each.partition] = tuple(each.offsets)
-        if not each.offsets:
-            del cursors[each.topic_id, each.partition]
-        if postponed or each.postponed:
-            postponed = _updated_postponed_ranges(postponed, each)
-    messages = before.messages.copy()
-    deliveries = before.deliveries.copy()
+def _apply_change(old_state: QueueState, change: QueueChange) -> QueueState:
+    cursors = dict(old_state.cursors)
+    postponed_ranges = old_state.postponed
+    for cursor in change.cursors:
+        cursors[cursor.topic_id, cursor.partition] = tuple(cursor.offsets)
+        if not cursor.offsets:
+            del cursors[cursor.topic_id, cursor.partition]
+        if postponed_ranges or cursor.postponed:
+            postponed_ranges = _updated_postponed_ranges(postponed_ranges, cursor)
+    messages = old_state.messages.copy()
+    deliveries = old_state.deliveries.copy()
     messages.update(_from_columns(MessageRange, change.opened))
     deliveries.update(_from_columns(DeliveryState, change.deliveries))
     for id_ in change.closed:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
     head = change.head.SerializeToString(deterministic=True)
-    definition = before.definition_data
-    owner = before.owner
+    definition = old_state.definition_data
+    owner = old_state.owner
     if change.HasField("definition"):
         definition = change.definition.SerializeToString(deterministic=True)
         # The state gets a copy, because a part of a protobuf message keeps all of it in memory.
         owner = deepcopy(change.owner) if change.HasField("owner") else _BLANK.owner
-    resolved = dict(before.resolved)
-    for saved in change.resolved:
-        resolved[saved.topic_id, saved.partition] = ResolvedOffsets(
-            tuple(saved.bounds), saved.recovery_epoch
+    resolved_by_partition = dict(old_state.resolved)
+    for resolved_entry in change.resolved:
+        resolved_by_partition[resolved_entry.topic_id, resolved_entry.partition] = ResolvedOffsets(
+            tuple(resolved_entry.bounds), resolved_entry.recovery_epoch
         )
-        if not saved.bounds:
-            del resolved[saved.topic_id, saved.partition]
-    holders = _updated_stream_consumers(before, change) if change.holders else before.holders
-    locks = _apply_map_changes(before.session_locks, change.session_locks)
-    states = _apply_map_changes(before.session_states, change.session_states)
-    staged = _apply_map_changes(before.staged, change.staged) if change.staged else before.staged
+        if not resolved_entry.bounds:
+            del resolved_by_partition[resolved_entry.topic_id, resolved_entry.partition]
+    holders = _updated_stream_consumers(old_state, change) if change.holders else old_state.holders
+    session_locks = _apply_map_changes(old_state.session_locks, change.session_locks)
+    session_states = _apply_map_changes(old_state.session_states, change.session_states)
+    staged_acks = (
+        _apply_map_changes(old_state.staged, change.staged) if change.staged else old_state.staged
+    )
     rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
     return QueueState(
-        head, definition, cursors, *rows, resolved, owner, holders, locks, states, postponed, staged
+        head,
+        definition,
+        cursors,
+        *rows,
+        resolved_by_partition,
+        owner,
+        holders,
+        session_locks,
+        session_states,
+        postponed_ranges,
+        staged_acks,
     )
 
 
 def _updated_postponed_ranges(
-    before: Mapping[PartitionId, Sequence[PostponedRange]], cursor: Cursor
+    old_ranges: Mapping[PartitionId, Sequence[PostponedRange]], cursor: Cursor
 ) -> Mapping[PartitionId, Sequence[PostponedRange]]:
     partition = (cursor.topic_id, cursor.partition)
-    after = dict(before)
-    after[partition] = [
-        PostponedRange._make(getattr(each, name) for name in PostponedRange._fields)
-        for each in cursor.postponed
+    new_ranges = dict(old_ranges)
+    new_ranges[partition] = [
+        PostponedRange._make(getattr(stored_range, name) for name in PostponedRange._fields)
+        for stored_range in cursor.postponed
     ]
     if not (cursor.offsets and cursor.postponed):
-        del after[partition]
-    return after
+        del new_ranges[partition]
+    return new_ranges
 
 
 def _apply_map_changes(
-    before: Mapping[Key, Value], changes: Mapping[Key, Value]
+    old_mapping: Mapping[Key, Value], changes: Mapping[Key, Value]
 ) -> Mapping[Key, Value]:
     """Return a mapping with these changes applied. An empty value deletes its key."""
     if not changes:
-        return before
-    after = dict(before)
+        return old_mapping
+    new_mapping = dict(old_mapping)
     for key, value in sorted(changes.items()):
-        after[key] = value
+        new_mapping[key] = value
         if not value:
-            del after[key]
-    return after
+            del new_mapping[key]
+    return new_mapping
 
 
 def _updated_stream_consumers(
-    before: QueueState, change: QueueChange
+    old_state: QueueState, change: QueueChange
 ) -> dict[bytes, StreamConsumer]:
-    holders = dict(before.holders)
-    for each in change.holders:
-        holders[each.name] = StreamConsumer(each.id, each.seen_at_ms, each.active_at_ms)
-        if each.deleted:
-            del holders[each.name]
+    holders = dict(old_state.holders)
+    for consumer in change.holders:
+        holders[consumer.name] = StreamConsumer(
+            consumer.id, consumer.seen_at_ms, consumer.active_at_ms
+        )
+        if consumer.deleted:
+            del holders[consumer.name]
     return holders
 
 
-def _to_columns(kind: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
-    columns = dict(zip(kind._fields, zip(*rows.values(), strict=True), strict=False))
+def _to_columns(row_type: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
+    columns = dict(zip(row_type._fields, zip(*rows.values(), strict=True), strict=False))
     if not any(
-        columns.get(last := kind._fields[-1], ())
+        columns.get(last_field := row_type._fields[-1], ())
     ):  # Older releases lack `run` and `holder`.
-        columns.pop(last, None)
+        columns.pop(last_field, None)
     return {**columns, "id": tuple(rows)}
 
 

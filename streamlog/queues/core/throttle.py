@@ -32,14 +32,14 @@ class DeliveryThrottle:
         self.next_delivery_ms = inf if config.paused else -inf
         """The earliest time at which the next message may be delivered."""
 
-    def allowed_now(self, wanted: int, now_ms: float) -> int:
+    def allowed_now(self, requested_count: int, now_ms: float) -> int:
         """Return how many of the wanted deliveries are allowed now."""
         if self.next_delivery_ms > now_ms:
             return 0
         if not self._delivery_interval_ms:
-            return wanted
+            return requested_count
         return min(
-            wanted,
+            requested_count,
             1 + int(min(now_ms - self.next_delivery_ms, BURST_MS) / self._delivery_interval_ms),
         )
 

@@ -123,10 +123,10 @@ class ScheduleCoordinator(
         return ScheduleSenders(lambda: self.state, make)
 
     def update_leader_state(
-        self, leading: ScheduleSenders, records: Sequence[ScheduleChange], state: ScheduleStates
+        self, senders: ScheduleSenders, records: Sequence[ScheduleChange], state: ScheduleStates
     ) -> None:
-        for each in records:
-            leading.wake(each.topic_id)
+        for change in records:
+            senders.wake(change.topic_id)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         log_failure(failure)

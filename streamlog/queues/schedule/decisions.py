@@ -49,50 +49,67 @@ def add_message(
     `same` has other fingerprints by which an earlier attempt may have stored this message. Raises
     SCHEDULE_ID_IN_USE, SCHEDULE_FULL or OVERLOADED.
     """
-    known = state.get(topic_id, EMPTY_SCHEDULE).by_id.get(entry.id)
-    if known is None:
+    existing_entry = state.get(topic_id, EMPTY_SCHEDULE).by_id.get(entry.id)
+    if existing_entry is None:
         _check_room(state, entry.owner.user, entry.ByteSize())
         change = ScheduleChange(topic_id=topic_id, added=entry)
         return CommandDecision((change,), pb.ScheduleResponse(created=True))
-    if known.state != CANCELLED and known.parsed().fingerprint in (entry.fingerprint, *same):
+    if existing_entry.state != CANCELLED and existing_entry.parsed().fingerprint in (
+        entry.fingerprint,
+        *same,
+    ):
         return CommandDecision((), pb.ScheduleResponse())
-    which = "that was cancelled" if known.state == CANCELLED else "with another record or time"
-    why = f"id {entry.id!r} belongs to a message {which}; choose another id"
-    raise StreamlogError(Reason.SCHEDULE_ID_IN_USE, why)
+    conflict_phrase = (
+        "that was cancelled" if existing_entry.state == CANCELLED else "with another record or time"
+    )
+    error_message = f"id {entry.id!r} belongs to a message {conflict_phrase}; choose another id"
+    raise StreamlogError(Reason.SCHEDULE_ID_IN_USE, error_message)
 
 
 def _check_room(state: ScheduleStates, user: str, size_bytes: int) -> None:
     """Raise unless the user may add a message of this size; see `streamlog.model.shares`."""
-    count = sum(len(each.pending) for each in state.values())
-    used_bytes = sum(each.pending_bytes for each in state.values())
-    ended = sum(len(each.ended) for each in state.values())
-    if count < PENDING_MAX and used_bytes + size_bytes <= PENDING_BYTES_MAX and ended < ENDED_MAX:
+    pending_count = sum(len(schedule.pending) for schedule in state.values())
+    used_bytes = sum(schedule.pending_bytes for schedule in state.values())
+    ended_count = sum(len(schedule.ended) for schedule in state.values())
+    if (
+        pending_count < PENDING_MAX
+        and used_bytes + size_bytes <= PENDING_BYTES_MAX
+        and ended_count < ENDED_MAX
+    ):
         return
-    holdings = _usage_by_user(state)
-    held = holdings.get(user, ScheduleUsage())
-    if not shares.available_to_user(PENDING_MAX, count, held.pending):
+    usage_by_user = _usage_by_user(state)
+    user_usage = usage_by_user.get(user, ScheduleUsage())
+    if not shares.available_to_user(PENDING_MAX, pending_count, user_usage.pending):
         raise _schedule_full_error(
-            count, used_bytes, shares.describe_user_share(user, held.pending)
+            pending_count, used_bytes, shares.describe_user_share(user, user_usage.pending)
         )
-    if size_bytes > shares.available_to_user(PENDING_BYTES_MAX, used_bytes, held.pending_bytes):
+    if size_bytes > shares.available_to_user(
+        PENDING_BYTES_MAX, used_bytes, user_usage.pending_bytes
+    ):
         raise _schedule_full_error(
-            count, used_bytes, shares.describe_user_share(user, held.pending_bytes)
+            pending_count, used_bytes, shares.describe_user_share(user, user_usage.pending_bytes)
         )
     # Pending messages end whether or not there is room, so a user can exceed this limit.
-    ended = shares.total_capped_per_user(ENDED_MAX, (each.ended for each in holdings.values()))
-    if not shares.available_to_user(ENDED_MAX, ended, held.ended):
-        why = f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, which is its limit"
-        why += shares.describe_user_share(user, held.ended)
-        raise StreamlogError(Reason.OVERLOADED, why, retry_after_ms=1_000)
+    ended_count = shares.total_capped_per_user(
+        ENDED_MAX, (usage.ended for usage in usage_by_user.values())
+    )
+    if not shares.available_to_user(ENDED_MAX, ended_count, user_usage.ended):
+        error_message = (
+            f"the topic's coordinator remembers {ENDED_MAX:,} recent ids, which is its limit"
+        )
+        error_message += shares.describe_user_share(user, user_usage.ended)
+        raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=1_000)
 
 
 def _usage_by_user(state: ScheduleStates) -> dict[str, ScheduleUsage]:
     """Return each user's counts and bytes of scheduled messages, over all of a coordinator's topics."""
-    holdings: dict[str, ScheduleUsage] = {}
+    usage_by_user: dict[str, ScheduleUsage] = {}
     for schedule in state.values():
-        for user, holding in schedule.usage_by_user.items():
-            holdings[user] = holding.plus(holdings[user]) if user in holdings else holding
-    return holdings
+        for user, usage in schedule.usage_by_user.items():
+            usage_by_user[user] = (
+                usage.plus(usage_by_user[user]) if user in usage_by_user else usage
+            )
+    return usage_by_user
 
 
 def _schedule_full_error(count: int, used_bytes: int, share: str) -> StreamlogError:
@@ -106,18 +123,18 @@ def _schedule_full_error(count: int, used_bytes: int, share: str) -> StreamlogEr
 
 def cancel(topic_id: int, id_: str, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Cancel a scheduled message, if it is still pending."""
-    if (found := state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)) != PENDING:
-        return CommandDecision((), pb.CancelScheduledResponse(state=found))
+    if (message_state := state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)) != PENDING:
+        return CommandDecision((), pb.CancelScheduledResponse(state=message_state))
     change = ScheduleChange(topic_id=topic_id, cancelled=id_, time_ms=now_ms)
     return CommandDecision((change,), pb.CancelScheduledResponse(state=CANCELLED))
 
 
 def move(topic_id: int, id_: str, due_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Change the due time of a scheduled message, if it is still pending."""
-    found = state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)
+    message_state = state.get(topic_id, EMPTY_SCHEDULE).state_of(id_)
     change = ScheduleChange(topic_id=topic_id, moved=id_, time_ms=due_ms)
     return CommandDecision(
-        (change,) if found == PENDING else (), pb.RescheduleResponse(state=found)
+        (change,) if message_state == PENDING else (), pb.RescheduleResponse(state=message_state)
     )
 
 
@@ -130,10 +147,12 @@ def begin_round(
     """
     schedule = state.get(topic.topic_id, EMPTY_SCHEDULE)
     room_bytes = min(ROUND_BYTES_MAX, topic.config.max_batch_bytes)
-    pending = merge(*(schedule.by_owner.get(each, ()) for each in owners), key=BY_TIME)
-    ids = [each.id for each in entries_that_fit(_entries_before(pending, now_ms), room_bytes)]
-    began = ScheduleRound(outbox=fenced_append, partition_count=len(topic.partitions), ids=ids)
-    change = ScheduleChange(topic_id=topic.topic_id, began=began)
+    pending_entries = merge(*(schedule.by_owner.get(owner, ()) for owner in owners), key=BY_TIME)
+    ids = [
+        entry.id for entry in entries_that_fit(_entries_before(pending_entries, now_ms), room_bytes)
+    ]
+    new_round = ScheduleRound(outbox=fenced_append, partition_count=len(topic.partitions), ids=ids)
+    change = ScheduleChange(topic_id=topic.topic_id, began=new_round)
     return CommandDecision((change,) if ids and schedule.round is None else (), None)
 
 
@@ -144,29 +163,36 @@ def withdraw_from_round(
 
     The caller must know that the topic has never stored these messages.
     """
-    rest = [each for each in round_.ids if each not in ids]
-    began = ScheduleRound(outbox=round_.outbox, partition_count=round_.partition_count, ids=rest)
-    change = ScheduleChange(topic_id=topic_id, began=began)
+    remaining_ids = [id_ for id_ in round_.ids if id_ not in ids]
+    new_round = ScheduleRound(
+        outbox=round_.outbox, partition_count=round_.partition_count, ids=remaining_ids
+    )
+    change = ScheduleChange(topic_id=topic_id, began=new_round)
     return CommandDecision(
         (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == round_ else (), None
     )
 
 
 def end_round(
-    topic_id: int, sent: ScheduleRound, now_ms: int, state: ScheduleStates
+    topic_id: int, sent_round: ScheduleRound, now_ms: int, state: ScheduleStates
 ) -> ScheduleDecision:
     """Mark a batch of due messages as sent, once the topic has stored all of them."""
     change = ScheduleChange(topic_id=topic_id, sent=True, time_ms=now_ms)
     return CommandDecision(
-        (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == sent else (), None
+        (change,) if state.get(topic_id, EMPTY_SCHEDULE).round == sent_round else (), None
     )
 
 
 def forget_old_ids(topic_id: int, now_ms: int, state: ScheduleStates) -> ScheduleDecision:
     """Forget the ids of the messages that were sent or cancelled more than ID_RETENTION_MS ago."""
-    old = list(_entries_before(state.get(topic_id, EMPTY_SCHEDULE).ended, now_ms - ID_RETENTION_MS))
+    expired_entries = list(
+        _entries_before(state.get(topic_id, EMPTY_SCHEDULE).ended, now_ms - ID_RETENTION_MS)
+    )
     return CommandDecision(
-        (ScheduleChange(topic_id=topic_id, forgotten=len(old)),) if old else (), None
+        (ScheduleChange(topic_id=topic_id, forgotten=len(expired_entries)),)
+        if expired_entries
+        else (),
+        None,
     )
 
 
@@ -192,4 +218,4 @@ def _entries_before(
 
     The bound is exclusive, because a delay may have begun late in its first millisecond.
     """
-    return takewhile(lambda each: each.time_ms < time_ms, islice(entries, STEP_ENTRIES))
+    return takewhile(lambda entry: entry.time_ms < time_ms, islice(entries, STEP_ENTRIES))

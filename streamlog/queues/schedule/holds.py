@@ -37,8 +37,8 @@ class DueOwners(NamedTuple):
     def problem(self) -> str:
         """Return a sentence that says why due messages are held back, or "" if none are."""
         reasons = sorted(dict.fromkeys(self.held.values()))
-        if (more := len(reasons) - REASONS_SHOWN_MAX) > 0:
-            reasons[REASONS_SHOWN_MAX:] = [f"{more:,} more owners lack the permission"]
+        if (omitted_count := len(reasons) - REASONS_SHOWN_MAX) > 0:
+            reasons[REASONS_SHOWN_MAX:] = [f"{omitted_count:,} more owners lack the permission"]
         return f"messages are held because {', and '.join(reasons)}" if reasons else ""
 
 
@@ -53,35 +53,35 @@ def find_due_owners(
     view: ClusterView, topic: Topic, schedule: TopicSchedule, now_ms: int
 ) -> DueOwners:
     """Check the permission of each owner who has a due message."""
-    next_ms = next((each.time_ms for each in schedule.pending), inf)
+    next_ms = next((entry.time_ms for entry in schedule.pending), inf)
     if next_ms >= now_ms:
         return DueOwners([], {}, next_ms)
-    allowed = []
-    held = {}
+    allowed_owners = []
+    hold_reasons_by_owner = {}
     next_ms = inf
-    for owner, owned in schedule.by_owner.items():
-        if (due_ms := next(iter(owned)).time_ms) >= now_ms:
+    for owner, owner_entries in schedule.by_owner.items():
+        if (due_ms := next(iter(owner_entries)).time_ms) >= now_ms:
             next_ms = min(next_ms, due_ms)
         elif reason := held_reason(view, topic, owner):
-            held[owner] = reason
+            hold_reasons_by_owner[owner] = reason
         else:
-            allowed.append(owner)
-    return DueOwners(allowed, held, next_ms)
+            allowed_owners.append(owner)
+    return DueOwners(allowed_owners, hold_reasons_by_owner, next_ms)
 
 
-def log_hold_changes(topic: Topic, before: dict[bytes, str], due: DueOwners) -> None:
+def log_hold_changes(topic: Topic, previous_holds: dict[bytes, str], due_owners: DueOwners) -> None:
     """Log each owner whose scheduled messages are newly held back for a permission, or released.
 
-    `before` is the value of `DueOwners.held` at the previous call.
+    `previous_holds` is the value of `DueOwners.held` at the previous call.
     """
-    for owner, reason in due.held.items():
-        if before.get(owner) != reason:
+    for owner, reason in due_owners.held.items():
+        if previous_holds.get(owner) != reason:
             user = Owner.FromString(owner).user
             _LOG.warning(
                 "scheduled_messages_held",
                 extra={"topic": topic.name, "owner": user, "reason": reason},
             )
-    for owner in due.allowed:
-        if owner in before:
+    for owner in due_owners.allowed:
+        if owner in previous_holds:
             user = Owner.FromString(owner).user
             _LOG.info("scheduled_messages_released", extra={"topic": topic.name, "owner": user})

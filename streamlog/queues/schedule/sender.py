@@ -90,7 +90,7 @@ class ScheduleSender:
         """
         topic_id = self._topic_id
         now_ms = self._now_ms()
-        ended_ms = next((each.time_ms for each in schedule.ended), inf)
+        ended_ms = next((entry.time_ms for entry in schedule.ended), inf)
         forget_ms = ended_ms + decisions.ID_RETENTION_MS + FORGET_DELAY_MS
         forget_ms = max(forget_ms, now_ms + self._remaining_id_hold_ms(now_ms))
         if self._topic_access.is_deleted(topic_id):
@@ -107,22 +107,22 @@ class ScheduleSender:
                 self._fenced_append, (topic_id, 0)
             )
             self._fenced_append_is_used = False
-        elif (due := self._find_due_owners(schedule, now_ms)).allowed:
+        elif (due_owners := self._find_due_owners(schedule, now_ms)).allowed:
             self._fenced_append_is_used = True
             self._stored_partitions = {}
             self._tried_partitions = {}
             self._withdrawn_ids = {}
-            begin = partial(
+            begin_command = partial(
                 decisions.begin_round,
                 self._require_topic(),
                 self._fenced_append,
-                due.allowed,
+                due_owners.allowed,
                 now_ms,
             )
-            await self._execute_command(begin)
+            await self._execute_command(begin_command)
         else:
             self.problem = ""
-            sleep_ms = min(min(due.next_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
+            sleep_ms = min(min(due_owners.next_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
             with suppress(TimeoutError):
                 async with asyncio.timeout(sleep_ms / 1_000):
                     await self.changed.wait()
@@ -134,14 +134,14 @@ class ScheduleSender:
 
     def _find_due_owners(self, schedule: TopicSchedule, now_ms: int) -> holds.DueOwners:
         topic = self._require_topic()
-        due = holds.find_due_owners(self._topic_access.view, topic, schedule, now_ms)
-        if not self._metadata_caught_up.is_set() and (due.held or any(due.allowed)):
+        due_owners = holds.find_due_owners(self._topic_access.view, topic, schedule, now_ms)
+        if not self._metadata_caught_up.is_set() and (due_owners.held or any(due_owners.allowed)):
             raise leader_unavailable_error(
                 "the coordinator has just started, and may have missed a revocation"
             )
-        holds.log_hold_changes(topic, self._logged_holds, due)
-        self._logged_holds = due.held
-        return due
+        holds.log_hold_changes(topic, self._logged_holds, due_owners)
+        self._logged_holds = due_owners.held
+        return due_owners
 
     def _remaining_id_hold_ms(self, now_ms: int) -> float:
         """Return how much longer the ids of sent messages must be kept because the clock may have jumped.
@@ -175,9 +175,9 @@ class ScheduleSender:
             batches.setdefault(partition, []).append(record)
             if is_own and partition not in self._tried_partitions and held_reason(entry.owner):
                 self._withdrawn_ids[id_] = None
-        if withdrawn := [each for each in round_.ids if each in self._withdrawn_ids]:
+        if withdrawn_ids := [id_ for id_ in round_.ids if id_ in self._withdrawn_ids]:
             await self._execute_command(
-                partial(decisions.withdraw_from_round, self._topic_id, round_, withdrawn)
+                partial(decisions.withdraw_from_round, self._topic_id, round_, withdrawn_ids)
             )
             return
 
@@ -196,7 +196,9 @@ class ScheduleSender:
                 raise
             self._stored_partitions[partition] = None
 
-        appends = (append(each) for each in batches if each not in self._stored_partitions)
+        appends = (
+            append(partition) for partition in batches if partition not in self._stored_partitions
+        )
         for error in await asyncio.gather(*appends, return_exceptions=True):
             if error is not None:
                 raise error

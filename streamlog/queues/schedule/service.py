@@ -70,15 +70,17 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
 
     async def schedule(self, request: pb.ScheduleRequest) -> None:
         """Schedule a message with the node's own permissions. Raises StreamlogError."""
-        to = await self._partition_of(request.topic)
-        await self._call_coordinator(to, "Schedule", request, pb.ScheduleResponse)
+        coordinator_partition = await self._partition_of(request.topic)
+        await self._call_coordinator(
+            coordinator_partition, "Schedule", request, pb.ScheduleResponse
+        )
 
     async def cancel(self, topic: str, id_: str) -> bool:
         """Cancel a message with the node's own permissions, and return whether it is cancelled."""
-        to = await self._partition_of(topic)
+        coordinator_partition = await self._partition_of(topic)
         request = pb.CancelScheduledRequest(topic=topic, id=id_)
         response = await self._call_coordinator(
-            to, "CancelScheduled", request, pb.CancelScheduledResponse
+            coordinator_partition, "CancelScheduled", request, pb.CancelScheduledResponse
         )
         return response.state == pb.SCHEDULE_STATE_CANCELLED
 
@@ -86,10 +88,12 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
         """Count a topic's pending messages without creating anything. Raises StreamlogError."""
         if not await self._coordinators.topic.find_existing():
             return 0
-        to = await self._partition_of(topic)
+        coordinator_partition = await self._partition_of(topic)
         request = pb.ListScheduledRequest(topic=topic, limit=0)
         return (
-            await self._call_coordinator(to, "ListScheduled", request, pb.ListScheduledResponse)
+            await self._call_coordinator(
+                coordinator_partition, "ListScheduled", request, pb.ListScheduledResponse
+            )
         ).total
 
     async def _forward_call(self, name: str, call: IncomingCall, data: bytes) -> bytes:
@@ -99,21 +103,28 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
         if name == "ListScheduled" and not await self._coordinators.topic.find_existing():
             await require_topics(self._view, [request.topic])  # Looking must not create anything.
             return b""
-        to = await self._partition_of(request.topic)
+        coordinator_partition = await self._partition_of(request.topic)
         # The owner travels beside the request, which a coordinator of an older release must parse.
         response = await self._call_coordinator(
-            to, name, request, _METHODS[name].response, owner_of(call)
+            coordinator_partition, name, request, _METHODS[name].response, owner_of(call)
         )
         return response.SerializeToString()
 
     async def _answer_forwarded(
-        self, method: _ScheduleMethod, at: LocalPartition, request: Any, owner: Owner | None
+        self,
+        method: _ScheduleMethod,
+        local_partition: LocalPartition,
+        request: Any,
+        owner: Owner | None,
     ) -> Any:
         await require_topics(self._view, [request.topic])
         topic = self._view.topic(request.topic)
         assert topic is not None
         return await method.answer(
-            _CallContext(self._local_coordinator(at), topic, owner, self._topic_access), request
+            _CallContext(
+                self._local_coordinator(local_partition), topic, owner, self._topic_access
+            ),
+            request,
         )
 
 
@@ -127,16 +138,16 @@ class _CallContext(NamedTuple):
 
 
 async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -> object:
-    at = context.coordinator
+    coordinator = context.coordinator
     topic = context.topic
     if not (0 < len(request.id.encode()) <= ID_BYTES_MAX and request.id.isprintable()):
-        shown = request.id[: ID_BYTES_MAX + 1]
+        truncated_id = request.id[: ID_BYTES_MAX + 1]
         raise _invalid_request_error(
-            f"id is {shown!r}; give 1 to {ID_BYTES_MAX} bytes of printable text"
+            f"id is {truncated_id!r}; give 1 to {ID_BYTES_MAX} bytes of printable text"
         )
-    due_ms = _checked_due_ms(request.due, at.now_ms())
+    due_ms = _checked_due_ms(request.due, coordinator.now_ms())
     record = _checked_record(topic, request)
-    whole, untraced = _fingerprints(request)
+    full_fingerprint, untraced_fingerprint = _fingerprints(request)
     state = context.topic_access.view.state
     is_known_to_all = state is not None and state.cluster_version >= VERSION_WITH_TRACED_SCHEDULES
     entry = ScheduleEntry(
@@ -144,72 +155,79 @@ async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -
         time_ms=due_ms,
         state=PENDING,
         record=record,
-        fingerprint=untraced if is_known_to_all else whole,
+        fingerprint=untraced_fingerprint if is_known_to_all else full_fingerprint,
         owner=context.caller,
     )
-    which = f"the scheduled message {request.id!r}"
-    await context.topic_access.check_schemas(topic, [entry.record], which)
-    return await at.execute(
-        partial(decisions.add_message, topic.topic_id, entry, same=(whole, untraced))
+    record_label = f"the scheduled message {request.id!r}"
+    await context.topic_access.check_schemas(topic, [entry.record], record_label)
+    return await coordinator.execute(
+        partial(
+            decisions.add_message,
+            topic.topic_id,
+            entry,
+            same=(full_fingerprint, untraced_fingerprint),
+        )
     )
 
 
 def _fingerprints(request: pb.ScheduleRequest) -> tuple[int, int]:
     """Return the checksums of the request with and without its trace context."""
-    whole = zlib.crc32(request.SerializeToString(deterministic=True))
-    others = [each for each in request.headers if each.name not in _TRACE_HEADERS]
-    if len(others) == len(request.headers):
-        return whole, whole
-    untraced = deepcopy(request)
-    untraced.ClearField("headers")
-    untraced.headers.extend(others)
-    return whole, zlib.crc32(untraced.SerializeToString(deterministic=True))
+    full_fingerprint = zlib.crc32(request.SerializeToString(deterministic=True))
+    non_trace_headers = [header for header in request.headers if header.name not in _TRACE_HEADERS]
+    if len(non_trace_headers) == len(request.headers):
+        return full_fingerprint, full_fingerprint
+    untraced_request = deepcopy(request)
+    untraced_request.ClearField("headers")
+    untraced_request.headers.extend(non_trace_headers)
+    return full_fingerprint, zlib.crc32(untraced_request.SerializeToString(deterministic=True))
 
 
 async def _handle_cancel(context: _CallContext, request: pb.CancelScheduledRequest) -> object:
-    at = context.coordinator
+    coordinator = context.coordinator
     topic = context.topic
-    return await at.execute(partial(decisions.cancel, topic.topic_id, request.id, at.now_ms()))
+    return await coordinator.execute(
+        partial(decisions.cancel, topic.topic_id, request.id, coordinator.now_ms())
+    )
 
 
 async def _handle_reschedule(context: _CallContext, request: pb.RescheduleRequest) -> object:
-    at = context.coordinator
+    coordinator = context.coordinator
     topic = context.topic
-    due_ms = _checked_due_ms(request.due, at.now_ms())
-    return await at.execute(partial(decisions.move, topic.topic_id, request.id, due_ms))
+    due_ms = _checked_due_ms(request.due, coordinator.now_ms())
+    return await coordinator.execute(partial(decisions.move, topic.topic_id, request.id, due_ms))
 
 
 async def _handle_list(context: _CallContext, request: pb.ListScheduledRequest) -> object:
-    at = context.coordinator
+    coordinator = context.coordinator
     topic = context.topic
     limit = request.limit if request.HasField("limit") else PAGE_MESSAGES
     if limit > PAGE_MESSAGES_MAX:
         raise _invalid_request_error(f"limit is {limit}; allowed are 0 to {PAGE_MESSAGES_MAX:,}")
-    token = re.fullmatch(r"(-?[0-9]{1,19})\.([0-9]{1,20})", request.page_token)
-    if request.page_token and not token:
+    token_match = re.fullmatch(r"(-?[0-9]{1,19})\.([0-9]{1,20})", request.page_token)
+    if request.page_token and not token_match:
         raise _invalid_request_error(
             f"page_token is {request.page_token[:50]!r}; give a page's next_page_token"
         )
-    schedule = await at.read(lambda state: state.get(topic.topic_id, EMPTY_SCHEDULE))
-    start = (int(token[1]), int(token[2])) if token else ()
+    schedule = await coordinator.read(lambda state: state.get(topic.topic_id, EMPTY_SCHEDULE))
+    start = (int(token_match[1]), int(token_match[2])) if token_match else ()
     entries = list(islice(schedule.pending.starting_at(start), limit + 1))
-    sender = at.leader_state().running.get(topic.topic_id)
-    now_ms = at.unconfirmed_now_ms()
-    due = holds.find_due_owners(context.topic_access.view, topic, schedule, now_ms)
-    problems = (sender.problem if sender else "", due.problem())
+    sender = coordinator.leader_state().running.get(topic.topic_id)
+    now_ms = coordinator.unconfirmed_now_ms()
+    due_owners = holds.find_due_owners(context.topic_access.view, topic, schedule, now_ms)
+    problems = (sender.problem if sender else "", due_owners.problem())
     page = pb.ListScheduledResponse(
         total=len(schedule.pending), problem="; ".join(filter(None, problems))
     )
-    for each in decisions.entries_that_fit(entries[:limit], PAGE_BYTES):
-        state = schedule.state_of(each.id)
-        record = each.parsed().record
-        listed = page.messages.add(
-            id=each.id, due_at_ms=each.time_ms, state=state, record=record, owner=each.user
+    for entry in decisions.entries_that_fit(entries[:limit], PAGE_BYTES):
+        state = schedule.state_of(entry.id)
+        record = entry.parsed().record
+        listed_message = page.messages.add(
+            id=entry.id, due_at_ms=entry.time_ms, state=state, record=record, owner=entry.user
         )
-        if state == PENDING and each.time_ms < now_ms:
-            listed.held_reason = due.held.get(each.owner, "")
-    if limit and (rest := entries[len(page.messages) :]):
-        page.next_page_token = f"{rest[0].time_ms}.{rest[0].sequence}"
+        if state == PENDING and entry.time_ms < now_ms:
+            listed_message.held_reason = due_owners.held.get(entry.owner, "")
+    if limit and (remaining_entries := entries[len(page.messages) :]):
+        page.next_page_token = f"{remaining_entries[0].time_ms}.{remaining_entries[0].sequence}"
     return page
 
 
@@ -231,10 +249,10 @@ _METHODS: Final = {
 }
 
 
-def _checked_due_ms(due: pb.DueTime, now_ms: int) -> int:
-    if due.WhichOneof("time") is None:
+def _checked_due_ms(due_time: pb.DueTime, now_ms: int) -> int:
+    if due_time.WhichOneof("time") is None:
         raise _invalid_request_error("due is empty; give delay_ms or at_ms")
-    due_ms = due.at_ms if due.HasField("at_ms") else now_ms + due.delay_ms
+    due_ms = due_time.at_ms if due_time.HasField("at_ms") else now_ms + due_time.delay_ms
     if abs(due_ms - now_ms) > DELAY_MS_MAX:  # A time far in the past was given in seconds.
         raise _invalid_request_error(
             f"the due time is {due_ms} in Unix milliseconds, and it is {now_ms} now;"
@@ -249,9 +267,9 @@ def _checked_record(topic: Topic, request: pb.ScheduleRequest) -> Record:
             f"there are {len(request.headers)} headers; allowed are {HEADERS_MAX}"
         )
     for header in request.headers:
-        if not 0 < (size := len(header.name.encode())) <= HEADER_NAME_BYTES_MAX:
+        if not 0 < (name_bytes := len(header.name.encode())) <= HEADER_NAME_BYTES_MAX:
             raise _invalid_request_error(
-                f"a header's name has {size} bytes; give 1 to {HEADER_NAME_BYTES_MAX}"
+                f"a header's name has {name_bytes} bytes; give 1 to {HEADER_NAME_BYTES_MAX}"
             )
     if topic.config.is_compacted and not request.HasField("key"):
         raise missing_key_error(topic.name, f"the scheduled message {request.id!r}")
@@ -260,15 +278,15 @@ def _checked_record(topic: Topic, request: pb.ScheduleRequest) -> Record:
         value=request.value if request.HasField("value") else None,
         headers=request.headers,
     )
-    if record.ByteSize() > (most := min(topic.config.max_batch_bytes, RECORD_BYTES_MAX)):
+    if record.ByteSize() > (limit_bytes := min(topic.config.max_batch_bytes, RECORD_BYTES_MAX)):
         raise StreamlogError(
             Reason.BATCH_TOO_LARGE,
-            f"the record has {record.ByteSize():,} bytes; a scheduled one may have {most:,}"
+            f"the record has {record.ByteSize():,} bytes; a scheduled one may have {limit_bytes:,}"
             f" (the topic's max.batch.bytes, up to {RECORD_BYTES_MAX:,})",
-            {"max_batch_bytes": str(most)},
+            {"max_batch_bytes": str(limit_bytes)},
         )
     return record
 
 
-def _invalid_request_error(why: str) -> StreamlogError:
-    return StreamlogError(Reason.INVALID_REQUEST, why)
+def _invalid_request_error(error_message: str) -> StreamlogError:
+    return StreamlogError(Reason.INVALID_REQUEST, error_message)

@@ -39,12 +39,20 @@ class ScheduledMessageEntry(NamedTuple):
     """The name of the message's owner."""
 
     @classmethod
-    def from_serialized(cls, stored: bytes) -> ScheduledMessageEntry:
+    def from_serialized(cls, serialized_entry: bytes) -> ScheduledMessageEntry:
         """Build an entry from a serialized ScheduleEntry."""
-        parsed = ScheduleEntry.FromString(stored)
-        owner = parsed.owner.SerializeToString(deterministic=True)
-        user = intern(parsed.owner.user)
-        return cls(parsed.time_ms, parsed.sequence, parsed.id, parsed.state, stored, owner, user)
+        proto_entry = ScheduleEntry.FromString(serialized_entry)
+        owner = proto_entry.owner.SerializeToString(deterministic=True)
+        user = intern(proto_entry.owner.user)
+        return cls(
+            proto_entry.time_ms,
+            proto_entry.sequence,
+            proto_entry.id,
+            proto_entry.state,
+            serialized_entry,
+            owner,
+            user,
+        )
 
     def parsed(self) -> ScheduleEntry:
         """Return a parsed copy that the caller may change."""
@@ -58,12 +66,12 @@ class ScheduleUsage(NamedTuple):
     pending_bytes: int = 0
     ended: int = 0
 
-    def plus(self, other: ScheduleUsage) -> ScheduleUsage:
+    def plus(self, other_usage: ScheduleUsage) -> ScheduleUsage:
         """Return the sum of two usages."""
         return ScheduleUsage(
-            self.pending + other.pending,
-            self.pending_bytes + other.pending_bytes,
-            self.ended + other.ended,
+            self.pending + other_usage.pending,
+            self.pending_bytes + other_usage.pending_bytes,
+            self.ended + other_usage.ended,
         )
 
 
@@ -106,34 +114,41 @@ _NO_USAGE: Final = ScheduleUsage()
 
 
 def _adjusted_usage(
-    before: Mapping[str, ScheduleUsage], entries: Iterable[ScheduledMessageEntry], sign: int
+    old_usage_by_user: Mapping[str, ScheduleUsage],
+    entries: Iterable[ScheduledMessageEntry],
+    sign: int,
 ) -> dict[str, ScheduleUsage]:
     """Return each user's usage of the schedule after adding (`sign` 1) or removing (-1) these entries."""
-    after = dict(before)
+    usage_by_user = dict(old_usage_by_user)
     for entry in entries:
-        pending, size_bytes, ended = after.pop(entry.user, _NO_USAGE)
+        pending_count, size_bytes, ended_count = usage_by_user.pop(entry.user, _NO_USAGE)
         if entry.state == PENDING:
-            holding = ScheduleUsage(pending + sign, size_bytes + sign * len(entry.stored), ended)
+            usage = ScheduleUsage(
+                pending_count + sign, size_bytes + sign * len(entry.stored), ended_count
+            )
         else:
-            holding = ScheduleUsage(pending, size_bytes, ended + sign)
-        if holding != _NO_USAGE:
-            after[entry.user] = holding
-    return after
+            usage = ScheduleUsage(pending_count, size_bytes, ended_count + sign)
+        if usage != _NO_USAGE:
+            usage_by_user[entry.user] = usage
+    return usage_by_user
 
 
-def _restore_schedule(stored: StoredSchedule) -> TopicSchedule:
-    entries = list(map(ScheduledMessageEntry.from_serialized, stored.entries))
-    pending = sorted((each for each in entries if each.state == PENDING), key=BY_TIME)
-    by_owner: dict[bytes, list[ScheduledMessageEntry]] = {}
-    for each in pending:
-        by_owner.setdefault(each.owner, []).append(each)
+def _restore_schedule(stored_schedule: StoredSchedule) -> TopicSchedule:
+    entries = list(map(ScheduledMessageEntry.from_serialized, stored_schedule.entries))
+    pending_entries = sorted((entry for entry in entries if entry.state == PENDING), key=BY_TIME)
+    entries_by_owner: dict[bytes, list[ScheduledMessageEntry]] = {}
+    for entry in pending_entries:
+        entries_by_owner.setdefault(entry.owner, []).append(entry)
     return TopicSchedule(
         SortedItems.of(attrgetter("id"), entries),
-        SortedItems.of(BY_TIME, pending),
-        SortedItems.of(BY_TIME, (each for each in entries if each.state != PENDING)),
-        sum(len(each.stored) for each in pending),
-        stored.round if stored.HasField("round") else None,
-        {owner: SortedItems.of(BY_TIME, owned) for owner, owned in by_owner.items()},
+        SortedItems.of(BY_TIME, pending_entries),
+        SortedItems.of(BY_TIME, (entry for entry in entries if entry.state != PENDING)),
+        sum(len(entry.stored) for entry in pending_entries),
+        stored_schedule.round if stored_schedule.HasField("round") else None,
+        {
+            owner: SortedItems.of(BY_TIME, owner_entries)
+            for owner, owner_entries in entries_by_owner.items()
+        },
         _adjusted_usage({}, entries, 1),
     )
 
@@ -159,11 +174,11 @@ class ScheduleMachine(StateMachine[ScheduleStates, ScheduleCommand, ScheduleChan
     def replay(
         self, state: ScheduleStates, record: ScheduleChange, offset: Position
     ) -> ScheduleStates:
-        after = dict(state)
-        schedule = _apply_change(after.pop(record.topic_id, EMPTY_SCHEDULE), record, offset)
+        new_state = dict(state)
+        schedule = _apply_change(new_state.pop(record.topic_id, EMPTY_SCHEDULE), record, offset)
         if schedule.by_id:
-            after[record.topic_id] = schedule
-        return after
+            new_state[record.topic_id] = schedule
+        return new_state
 
     def encode(self, record: ScheduleChange) -> bytes:
         return record.SerializeToString(deterministic=True)
@@ -174,13 +189,16 @@ class ScheduleMachine(StateMachine[ScheduleStates, ScheduleCommand, ScheduleChan
     def snapshot(self, state: ScheduleStates) -> bytes:
         snapshot = SchedulesSnapshot()
         for topic_id, schedule in sorted(state.items()):
-            stored = snapshot.schedules.add(topic_id=topic_id, round=schedule.round)
-            stored.entries.extend(map(attrgetter("stored"), schedule.by_id))
+            stored_schedule = snapshot.schedules.add(topic_id=topic_id, round=schedule.round)
+            stored_schedule.entries.extend(map(attrgetter("stored"), schedule.by_id))
         return snapshot.SerializeToString(deterministic=True)
 
     def restore(self, data: bytes) -> ScheduleStates:
         schedules = SchedulesSnapshot.FromString(data).schedules
-        return {each.topic_id: _restore_schedule(each) for each in schedules}
+        return {
+            stored_schedule.topic_id: _restore_schedule(stored_schedule)
+            for stored_schedule in schedules
+        }
 
 
 def _apply_change(
@@ -188,9 +206,9 @@ def _apply_change(
 ) -> TopicSchedule:
     match change.WhichOneof("kind"):
         case "added":
-            added = ScheduleEntry(sequence=offset)
-            added.MergeFrom(change.added)
-            schedule = _with_entry(schedule, added)
+            added_entry = ScheduleEntry(sequence=offset)
+            added_entry.MergeFrom(change.added)
+            schedule = _with_entry(schedule, added_entry)
         case "moved":
             schedule = _with_updated_entry(schedule, change.moved, PENDING, change.time_ms)
         case "cancelled":
@@ -203,14 +221,14 @@ def _apply_change(
                 schedule = _with_updated_entry(schedule, id_, SENT, change.time_ms)
             schedule = schedule._replace(round=None)
         case "forgotten":
-            forgotten = list(islice(schedule.ended, change.forgotten))
+            forgotten_entries = list(islice(schedule.ended, change.forgotten))
             schedule = schedule._replace(
-                usage_by_user=_adjusted_usage(schedule.usage_by_user, forgotten, -1)
+                usage_by_user=_adjusted_usage(schedule.usage_by_user, forgotten_entries, -1)
             )
-            for entry in forgotten:
-                by_id = schedule.by_id.without(entry)
-                ended = schedule.ended.without(entry)
-                schedule = schedule._replace(by_id=by_id, ended=ended)
+            for entry in forgotten_entries:
+                entries_by_id = schedule.by_id.without(entry)
+                ended_entries = schedule.ended.without(entry)
+                schedule = schedule._replace(by_id=entries_by_id, ended=ended_entries)
         case "dropped":
             schedule = EMPTY_SCHEDULE
         case _:
@@ -221,38 +239,40 @@ def _apply_change(
 def _with_updated_entry(
     schedule: TopicSchedule, id_: str, state: pb.ScheduleState, time_ms: int
 ) -> TopicSchedule:
-    before = schedule.entry(id_)
-    after = before.parsed()
-    after.state = state
-    after.time_ms = time_ms
+    old_entry = schedule.entry(id_)
+    new_entry = old_entry.parsed()
+    new_entry.state = state
+    new_entry.time_ms = time_ms
     if state != PENDING:
-        after.ClearField("record")
-        if after.HasField("owner"):
-            after.owner.ClearField("given_roles")
-    by_owner = dict(schedule.by_owner)
-    if rest := by_owner.pop(before.owner).without(before):
-        by_owner[before.owner] = rest
+        new_entry.ClearField("record")
+        if new_entry.HasField("owner"):
+            new_entry.owner.ClearField("given_roles")
+    entries_by_owner = dict(schedule.by_owner)
+    if remaining_entries := entries_by_owner.pop(old_entry.owner).without(old_entry):
+        entries_by_owner[old_entry.owner] = remaining_entries
     schedule = schedule._replace(
-        pending=schedule.pending.without(before),
-        pending_bytes=schedule.pending_bytes - len(before.stored),
-        by_owner=by_owner,
-        usage_by_user=_adjusted_usage(schedule.usage_by_user, [before], -1),
+        pending=schedule.pending.without(old_entry),
+        pending_bytes=schedule.pending_bytes - len(old_entry.stored),
+        by_owner=entries_by_owner,
+        usage_by_user=_adjusted_usage(schedule.usage_by_user, [old_entry], -1),
     )
-    return _with_entry(schedule, after)
+    return _with_entry(schedule, new_entry)
 
 
-def _with_entry(schedule: TopicSchedule, parsed: ScheduleEntry) -> TopicSchedule:
-    entry = ScheduledMessageEntry.from_serialized(parsed.SerializeToString(deterministic=True))
-    by_id = schedule.by_id.with_item(entry)
-    holdings = _adjusted_usage(schedule.usage_by_user, [entry], 1)
+def _with_entry(schedule: TopicSchedule, proto_entry: ScheduleEntry) -> TopicSchedule:
+    entry = ScheduledMessageEntry.from_serialized(proto_entry.SerializeToString(deterministic=True))
+    entries_by_id = schedule.by_id.with_item(entry)
+    usage_by_user = _adjusted_usage(schedule.usage_by_user, [entry], 1)
     if entry.state != PENDING:
-        ended = schedule.ended.with_item(entry)
-        return schedule._replace(by_id=by_id, ended=ended, usage_by_user=holdings)
-    owned = schedule.by_owner.get(entry.owner, _NO_ENTRIES).with_item(entry)
+        ended_entries = schedule.ended.with_item(entry)
+        return schedule._replace(
+            by_id=entries_by_id, ended=ended_entries, usage_by_user=usage_by_user
+        )
+    owner_entries = schedule.by_owner.get(entry.owner, _NO_ENTRIES).with_item(entry)
     return schedule._replace(
-        by_id=by_id,
+        by_id=entries_by_id,
         pending=schedule.pending.with_item(entry),
         pending_bytes=schedule.pending_bytes + len(entry.stored),
-        by_owner={**schedule.by_owner, entry.owner: owned},
-        usage_by_user=holdings,
+        by_owner={**schedule.by_owner, entry.owner: owner_entries},
+        usage_by_user=usage_by_user,
     )

@@ -38,27 +38,31 @@ class StreamGroupCalls(CoordinatorForwarder[QueueCoordinator]):
 
         Raises StreamlogError, with UNKNOWN_QUEUE for a missing group.
         """
-        to = await self._partition_of(request.queue)
-        return await self._calls.call(to, "StreamGroup", request, pb.GroupResponse, caller)
+        coordinator_partition = await self._partition_of(request.queue)
+        return await self._calls.call(
+            coordinator_partition, "StreamGroup", request, pb.GroupResponse, caller
+        )
 
     async def groups_of(self, topic_id: int, prefix: str) -> list[pb.GroupStatus]:
         """Describe the groups of a stream, whose queues all have this prefix."""
         topic = await self._internal_topic()
-        found = list[pb.GroupStatus]()
+        statuses = list[pb.GroupStatus]()
         request = pb.GroupRequest(topic_id=topic_id, queue=prefix)
-        for number in range(len(topic.partitions)):
-            to = topic.topic_id, number
-            found += (
-                await self._call_coordinator(to, "ListStreamGroups", request, pb.GroupResponse)
+        for partition_index in range(len(topic.partitions)):
+            coordinator_partition = topic.topic_id, partition_index
+            statuses += (
+                await self._call_coordinator(
+                    coordinator_partition, "ListStreamGroups", request, pb.GroupResponse
+                )
             ).groups
-        return sorted(found, key=lambda each: each.group.name)
+        return sorted(statuses, key=lambda status: status.group.name)
 
     # At the coordinator.
 
     async def _answer_request(
-        self, at: LocalPartition, request: pb.GroupRequest, caller: Owner | None
+        self, local_partition: LocalPartition, request: pb.GroupRequest, caller: Owner | None
     ) -> pb.GroupResponse:
-        coordinator = self._local_coordinator(at)
+        coordinator = self._local_coordinator(local_partition)
         caller = caller or Owner()
         if (topic := self._view.topic_by_id(request.topic_id)) is None:
             raise leader_unavailable_error(
@@ -82,12 +86,14 @@ class StreamGroupCalls(CoordinatorForwarder[QueueCoordinator]):
                 await coordinator.read(len)
         return response
 
-    async def _answer_list(self, at: LocalPartition, request: pb.GroupRequest) -> pb.GroupResponse:
-        coordinator = self._local_coordinator(at)
+    async def _answer_list(
+        self, local_partition: LocalPartition, request: pb.GroupRequest
+    ) -> pb.GroupResponse:
+        coordinator = self._local_coordinator(local_partition)
         response = pb.GroupResponse()
         for name in await coordinator.read(sorted):
-            stored = coordinator.state.get(name) if name.startswith(request.queue) else None
-            if stored is None or stored.head.group.topic_id != request.topic_id:
+            queue_state = coordinator.state.get(name) if name.startswith(request.queue) else None
+            if queue_state is None or queue_state.head.group.topic_id != request.topic_id:
                 continue
             try:
                 if group := (await coordinator.running_queue(name)).stream_group:
@@ -103,7 +109,7 @@ async def _create_group(
 ) -> int:
     """Create a group's queue. Return 1 if this call has created it, and 0 if another call has."""
     name = request.queue
-    if (stored := await coordinator.read(lambda state: state.get(name))) is None:
+    if (queue_state := await coordinator.read(lambda state: state.get(name))) is None:
         definition = validated_definition(
             QueueDefinition(bindings=[Binding(topic=topic)], settings=_SETTINGS)
         )
@@ -120,9 +126,9 @@ async def _create_group(
         if await coordinator.execute(change):
             return 1
         raise leader_unavailable_error(f"queue {name} was created meanwhile")
-    if not stored.head.HasField("group"):
-        why = f"the group needs the queue {name}, which exists for another purpose"
-        raise StreamlogError(Reason.QUEUE_EXISTS, why, {"queue": name})
-    if stored.head.group.topic_id != request.topic_id:
+    if not queue_state.head.HasField("group"):
+        error_message = f"the group needs the queue {name}, which exists for another purpose"
+        raise StreamlogError(Reason.QUEUE_EXISTS, error_message, {"queue": name})
+    if queue_state.head.group.topic_id != request.topic_id:
         raise leader_unavailable_error(f"queue {name} is being deleted with its former stream")
-    return int(stored.head.group.created_by == request.call_id)
+    return int(queue_state.head.group.created_by == request.call_id)

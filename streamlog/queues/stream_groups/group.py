@@ -48,29 +48,33 @@ class RunningStreamGroup:
         self._commits = workers.commits
         self._now = workers.current_time
         self.topic_id = dispatcher.head.group.topic_id
-        self.pending = pending = PendingEntryList(dispatcher, stored)
-        self.new_entries = NewEntryDelivery(dispatcher, pending, workers, intake, topic_access)
-        self._pending_entry_requests = PendingEntryRequests(pending, topic_access, self._now)
+        self.pending = pending_entries = PendingEntryList(dispatcher, stored)
+        self.new_entries = NewEntryDelivery(
+            dispatcher, pending_entries, workers, intake, topic_access
+        )
+        self._pending_entry_requests = PendingEntryRequests(
+            pending_entries, topic_access, self._now
+        )
         self._latest_attempts: dict[int, pb.GroupRequest] = {}
         """The newest attempt of each running call. A lost connection may leave an older one."""
 
-    def check_definition(self, after: QueueDefinition) -> None:
+    def check_definition(self, new_definition: QueueDefinition) -> None:
         """Raise INVALID_REQUEST if a new definition would break the queue's role as a consumer group.
 
         The queue must keep delivering exactly one stream, in that stream's order.
         """
-        config = QueueConfig.from_overrides(after.settings)
-        before = self._dispatcher.definition
+        config = QueueConfig.from_overrides(new_definition.settings)
+        old_definition = self._dispatcher.definition
         if (
-            after.bindings != before.bindings
+            new_definition.bindings != old_definition.bindings
             or config.dead_letter_topic
             or not allows_message_runs(config)
         ):
-            why = (
+            error_message = (
                 f"queue {self._dispatcher.head.name} is the consumer group of a Redis stream, so its"
                 " bindings, order, priority.levels and dead.letter.topic cannot be changed"
             )
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
     def problems(self) -> Iterator[str]:
         """Yield a warning if the oldest pending entry has been idle for a long time.
@@ -114,8 +118,10 @@ class RunningStreamGroup:
         if request.verb == pb.GROUP_VERB_DESCRIBE:
             return pb.GroupResponse(groups=[await self.status(with_holders=True)])
         group = self._dispatcher.head.group
-        if request.is_repeated and request.call_id in (answered := list(group.answered_calls)):
-            return pb.GroupResponse(count=group.answers[answered.index(request.call_id)])
+        if request.is_repeated and request.call_id in (
+            answered_call_ids := list(group.answered_calls)
+        ):
+            return pb.GroupResponse(count=group.answers[answered_call_ids.index(request.call_id)])
         if count := self._apply_change(request):
             group.answered_calls.append(request.call_id)
             group.answers.append(count)
@@ -128,35 +134,39 @@ class RunningStreamGroup:
             if self._latest_attempts.get(request.call_id) is not request:
                 raise leader_unavailable_error("the call was repeated")
 
-        readable = await self._readable_offsets()
+        readable_offsets = await self._readable_offsets()
         check_current()
         self.pending.touch_consumer(request.holder, self._now().wall_ms)
         if request.verb == pb.GROUP_VERB_TAKE:
-            return await self.new_entries.take(request, readable, check_current)
-        again = (
+            return await self.new_entries.take(request, readable_offsets, check_current)
+        redeliver = (
             self._pending_entry_requests.claim
             if request.verb == pb.GROUP_VERB_CLAIM
             else self._pending_entry_requests.reread
         )
-        return await again(request, readable)
+        return await redeliver(request, readable_offsets)
 
     def _apply_change(self, request: pb.GroupRequest) -> int:
         """Apply a request that needs no records, and return how many entries or consumers it changed."""
-        pending = self.pending
+        pending_entries = self.pending
         match request.verb:
             case pb.GROUP_VERB_ACKNOWLEDGE:
-                ids = [id_from_proto(each) for each in request.ids]
-                counted = self._staged_acks.staged_ids() & set(map(pending.message_id_of, ids))
-                return sum(pending.close(each, "acknowledged") for each in ids) - len(counted)
+                ids = [id_from_proto(stream_id) for stream_id in request.ids]
+                already_staged_ids = self._staged_acks.staged_ids() & set(
+                    map(pending_entries.message_id_of, ids)
+                )
+                return sum(
+                    pending_entries.close(entry_id, "acknowledged") for entry_id in ids
+                ) - len(already_staged_ids)
             case pb.GROUP_VERB_ADD_HOLDER:
-                if is_new := request.holder not in pending.holders:
-                    pending.touch_consumer(request.holder, self._now().wall_ms)
+                if is_new := request.holder not in pending_entries.holders:
+                    pending_entries.touch_consumer(request.holder, self._now().wall_ms)
                 return int(is_new)
             case pb.GROUP_VERB_DELETE_HOLDER:
-                return pending.delete_consumer(request.holder)
+                return pending_entries.delete_consumer(request.holder)
             case pb.GROUP_VERB_GIVE_BACK:
-                for each in (ids := self.new_entries.entries_from_earlier_attempts(request)):
-                    pending.release(each)
+                for entry_id in (ids := self.new_entries.entries_from_earlier_attempts(request)):
+                    pending_entries.release(entry_id)
                 return len(ids)
             case pb.GROUP_VERB_SET_ID:
                 self._intake.stop_readers()
@@ -182,23 +192,23 @@ class RunningStreamGroup:
     async def status(self, *, with_holders: bool = False) -> pb.GroupStatus:
         """Describe the group as it is in memory."""
         await self._readable_offsets()
-        pending = self.pending
+        pending_entries = self.pending
         counts = self._dispatcher.open_messages.counts
         now_ms = self._now().wall_ms
-        unread = self._intake.unread_count()
-        lag = counts[READY] + counts[DELAYED] + unread
+        unread_count = self._intake.unread_count()
+        lag = counts[READY] + counts[DELAYED] + unread_count
         status = pb.GroupStatus(
             group=self._dispatcher.head.group,
-            holder_count=len(pending.holders),
-            pending=pending.count(),
-            lag=None if unread and self._intake.has_holes() else lag,
-            extremes=map(id_to_proto, pending.lowest_and_highest()),
+            holder_count=len(pending_entries.holders),
+            pending=pending_entries.count(),
+            lag=None if unread_count and self._intake.has_holes() else lag,
+            extremes=map(id_to_proto, pending_entries.lowest_and_highest()),
         )
-        for name, each in sorted(pending.holders.items()) if with_holders else ():
+        for name, consumer in sorted(pending_entries.holders.items()) if with_holders else ():
             status.holders.add(
                 name=name,
-                pending=pending.count(each.id),
-                idle_ms=max(0, now_ms - each.seen_at_ms),
-                inactive_ms=max(0, now_ms - each.active_at_ms) if each.active_at_ms else -1,
+                pending=pending_entries.count(consumer.id),
+                idle_ms=max(0, now_ms - consumer.seen_at_ms),
+                inactive_ms=max(0, now_ms - consumer.active_at_ms) if consumer.active_at_ms else -1,
             )
         return status

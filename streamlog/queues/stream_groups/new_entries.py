@@ -91,24 +91,34 @@ class NewEntryDelivery:
         """Raise an error if the group cannot deliver, because it would otherwise look empty."""
         queue = self._dispatcher
         if queue.held_reason:
-            why = (
+            error_message = (
                 f"the group's queue {queue.head.name} delivers nothing, because {queue.held_reason}"
             )
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         if queue.open_messages.is_blocked() and self._intake.unread_count():
-            why = (
+            error_message = (
                 f"the group has reached its limit of {queue.open_messages.limit:,} pending entries."
             )
-            raise StreamlogError(Reason.INVALID_REQUEST, why + " Acknowledge some with XACK.")
+            raise StreamlogError(
+                Reason.INVALID_REQUEST, error_message + " Acknowledge some with XACK."
+            )
 
     def entries_from_earlier_attempts(self, request: GroupRequest) -> list[PendingId]:
         """Return the ids of the entries that earlier attempts of this call gave to the consumer."""
-        pending = self._pending_entries
-        ids = pending.ids(holder.id) if (holder := pending.holders.get(request.holder)) else ()
-        return [each for each in ids if pending.delivery(each).lease == request.call_id]
+        pending_entries = self._pending_entries
+        ids = (
+            pending_entries.ids(holder.id)
+            if (holder := pending_entries.holders.get(request.holder))
+            else ()
+        )
+        return [
+            entry_id
+            for entry_id in ids
+            if pending_entries.delivery(entry_id).lease == request.call_id
+        ]
 
     async def take(
-        self, request: GroupRequest, readable: range, check_current: Callable[[], None]
+        self, request: GroupRequest, readable_offsets: range, check_current: Callable[[], None]
     ) -> GroupResponse:
         """Deliver the group's next entries to the requesting consumer, and mark them as pending.
 
@@ -117,16 +127,16 @@ class NewEntryDelivery:
         queue = self._dispatcher
         page = EntryPage(request.count)
         if request.is_repeated and (ids := self.entries_from_earlier_attempts(request)):
-            found = await self._topic_access.read_records(
+            records_per_range = await self._topic_access.read_records(
                 list(map(self._pending_entries.message, ids))
             )
-            for id_, parts in zip(ids, found, strict=True):
-                page.add(id_, parts[0].records[0] if parts else None)
+            for id_, record_runs in zip(ids, records_per_range, strict=True):
+                page.add(id_, record_runs[0].records[0] if record_runs else None)
         while page.room and queue.next_delivery_ms <= self._workers.current_time().monotonic_ms:
             if queue.open_messages.has_deliverable():
-                await self._take_from_first_range(request, readable, page, check_current)
+                await self._take_from_first_range(request, readable_offsets, page, check_current)
                 continue
-            is_behind = min(queue.cursors.get(self._partition, (inf,))) < readable.stop
+            is_behind = min(queue.cursors.get(self._partition, (inf,))) < readable_offsets.stop
             if not (
                 is_behind and await self._intake.read_from_partitions(frozenset([self._partition]))
             ):
@@ -141,41 +151,51 @@ class NewEntryDelivery:
     async def _take_from_first_range(
         self,
         request: GroupRequest,
-        readable: range,
+        readable_offsets: range,
         page: EntryPage,
         check_current: Callable[[], None],
     ) -> None:
         queue = self._dispatcher
-        held = self._dispatcher.open_messages
-        first, length = next(held.deliverable_row_lengths())
-        row = held.messages[first]
+        open_messages = self._dispatcher.open_messages
+        first_message_id, length = next(open_messages.deliverable_row_lengths())
+        row = open_messages.messages[first_message_id]
         length = min(length, page.room_for(row.size_bytes))
-        (parts,) = await self._topic_access.read_records([row.subrange(0, length)])
+        (record_runs,) = await self._topic_access.read_records([row.subrange(0, length)])
         check_current()
-        if held.messages.get(first) is not row or first not in held.by_phase[READY]:
+        if (
+            open_messages.messages.get(first_message_id) is not row
+            or first_message_id not in open_messages.by_phase[READY]
+        ):
             return  # Another consumer was faster.
         now = self._workers.current_time()
-        stored = dict(enumerate_records(parts))
+        records_by_index = dict(enumerate_records(record_runs))
         group = queue.head.group
-        after = id_from_proto(group.after)
-        last = id_from_proto(group.last_delivered)
-        holder = 0
-        if request.fixed_time_ms not in (0, after[0]):  # No entry could ever reach that time.
-            after = 0, 0
+        start_after_id = id_from_proto(group.after)
+        last_delivered_id = id_from_proto(group.last_delivered)
+        holder_id = 0
+        if request.fixed_time_ms not in (
+            0,
+            start_after_id[0],
+        ):  # No entry could ever reach that time.
+            start_after_id = 0, 0
         length = queue.throttle.allowed_now(length, now.monotonic_ms)
         for index in range(length):
-            record, timestamp_ms = stored.get(index, (None, 0))
+            record, timestamp_ms = records_by_index.get(index, (None, 0))
             id_ = request.fixed_time_ms or max(1, timestamp_ms), row.offset + index
-            is_deleted = record is None or id_[1] < readable.start
-            if is_deleted or id_ <= after:
-                dropped = queue.drop_messages(range(first + index, first + index + 1))
-                queue.total_increments["deleted" if is_deleted else "filtered"] += dropped
+            is_deleted = record is None or id_[1] < readable_offsets.start
+            if is_deleted or id_ <= start_after_id:
+                dropped_count = queue.drop_messages(
+                    range(first_message_id + index, first_message_id + index + 1)
+                )
+                queue.total_increments["deleted" if is_deleted else "filtered"] += dropped_count
                 continue
-            holder = holder or self._pending_entries.touch_consumer(
+            holder_id = holder_id or self._pending_entries.touch_consumer(
                 request.holder, now.wall_ms, is_active=True
             )
-            self._pending_entries.add(first + index, id_[0], holder, request.call_id, now.wall_ms)
+            self._pending_entries.add(
+                first_message_id + index, id_[0], holder_id, request.call_id, now.wall_ms
+            )
             page.add(id_, record)
-            last = max(last, id_)
-        group.last_delivered.CopyFrom(id_to_proto(last))
+            last_delivered_id = max(last_delivered_id, id_)
+        group.last_delivered.CopyFrom(id_to_proto(last_delivered_id))
         queue.throttle.charge_deliveries(length, now.monotonic_ms)

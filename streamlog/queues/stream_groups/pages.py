@@ -13,9 +13,9 @@ from streamlog.v1.record_pb2 import Record
 PAGE_ENTRIES_MAX: Final = 500
 
 
-def id_from_proto(stored: StreamId) -> PendingId:
+def id_from_proto(stream_id: StreamId) -> PendingId:
     """Convert a protobuf stream id to a tuple, which can be compared."""
-    return stored.time_ms, stored.offset
+    return stream_id.time_ms, stream_id.offset
 
 
 def id_to_proto(id_: PendingId) -> StreamId:

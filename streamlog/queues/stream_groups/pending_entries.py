@@ -36,67 +36,74 @@ class PendingEntryRequests:
 
     def list_entries(self, request: GroupRequest) -> GroupResponse:
         """Return the entries in a range of ids, without their records."""
-        pending = self._pending_entries
+        pending_entries = self._pending_entries
         page = EntryPage(request.count)
-        holder = ANY_HOLDER
+        holder_id = ANY_HOLDER
         if request.HasField("holder"):
-            if request.holder not in pending.holders:
+            if request.holder not in pending_entries.holders:
                 return page.response
-            holder = pending.holders[request.holder].id
-        ids = pending.ids(holder, id_from_proto(request.first), id_from_proto(request.last))
-        for looks, id_ in enumerate(ids):
-            if not page.room or looks == SCANNED_MAX:
+            holder_id = pending_entries.holders[request.holder].id
+        ids = pending_entries.ids(
+            holder_id, id_from_proto(request.first), id_from_proto(request.last)
+        )
+        for scanned_count, id_ in enumerate(ids):
+            if not page.room or scanned_count == SCANNED_MAX:
                 page.response.is_full |= page.room > 0
                 page.response.next.CopyFrom(id_to_proto(id_))
                 break
             if (idle_ms := self._idle_ms(id_)) >= request.idle_ms_min:
                 entry = page.add(id_)
-                delivery = pending.delivery(id_)
-                entry.holder = pending.consumer_names[delivery.holder]
+                delivery = pending_entries.delivery(id_)
+                entry.holder = pending_entries.consumer_names[delivery.holder]
                 entry.idle_ms = idle_ms
                 entry.deliveries = delivery.attempts
         return page.response
 
-    async def reread(self, request: GroupRequest, readable: range) -> GroupResponse:
+    async def reread(self, request: GroupRequest, readable_offsets: range) -> GroupResponse:
         """Deliver the consumer's own pending entries again.
 
         A deleted one has no record, and stays pending.
         """
-        pending = self._pending_entries
+        pending_entries = self._pending_entries
         page = EntryPage(request.count)
-        holder = pending.holders[request.holder].id
-        for id_ in list(islice(pending.ids(holder, id_from_proto(request.first)), page.room + 1)):
+        holder_id = pending_entries.holders[request.holder].id
+        for id_ in list(
+            islice(pending_entries.ids(holder_id, id_from_proto(request.first)), page.room + 1)
+        ):
             if not page.room:
                 page.response.next.CopyFrom(id_to_proto(id_))
                 break
-            record = await self._read_record(id_, readable)
+            record = await self._read_record(id_, readable_offsets)
             if (
-                id_ in pending
-                and pending.consumer_names[pending.delivery(id_).holder] == request.holder
+                id_ in pending_entries
+                and pending_entries.consumer_names[pending_entries.delivery(id_).holder]
+                == request.holder
             ):
                 page.add(id_, record)
                 if record is not None:
                     self._redeliver(id_, request, is_active=False)
         return page.response
 
-    async def claim(self, request: GroupRequest, readable: range) -> GroupResponse:
+    async def claim(self, request: GroupRequest, readable_offsets: range) -> GroupResponse:
         """Give idle entries to the requesting consumer.
 
         Entries with deleted records stop being pending.
         """
-        pending = self._pending_entries
+        pending_entries = self._pending_entries
         page = EntryPage(request.count)
-        looks = SCANNED_PER_CLAIM * page.room
-        scanned = islice(pending.ids(first=id_from_proto(request.first)), looks + 1)
-        for id_ in list(map(id_from_proto, request.ids) if request.ids else scanned):
-            if not page.room or page.response.count == looks:
+        scan_limit = SCANNED_PER_CLAIM * page.room
+        candidate_ids = islice(
+            pending_entries.ids(first=id_from_proto(request.first)), scan_limit + 1
+        )
+        for id_ in list(map(id_from_proto, request.ids) if request.ids else candidate_ids):
+            if not page.room or page.response.count == scan_limit:
                 page.response.next.CopyFrom(id_to_proto(id_))
                 break
             page.response.count += 1
-            if id_[1] >= readable.start and not self._may_claim(id_, request):
+            if id_[1] >= readable_offsets.start and not self._may_claim(id_, request):
                 continue
-            if (record := await self._read_record(id_, readable)) is None:
-                if pending.close(id_, "deleted"):
+            if (record := await self._read_record(id_, readable_offsets)) is None:
+                if pending_entries.close(id_, "deleted"):
                     page.add_deleted(id_)
             elif self._may_claim(id_, request):
                 self._redeliver(id_, request, is_active=True)
@@ -125,12 +132,14 @@ class PendingEntryRequests:
     def _redeliver(self, id_: PendingId, request: GroupRequest, *, is_active: bool) -> None:
         if self._was_delivered_by_call(id_, request):
             return
-        pending = self._pending_entries
+        pending_entries = self._pending_entries
         now_ms = self._now().wall_ms
-        added = 0 if request.ids_only else 1
-        deliveries = min(pending.delivery(id_).attempts + added, DELIVERIES_MAX)
+        attempt_increment = 0 if request.ids_only else 1
+        delivery_count = min(
+            pending_entries.delivery(id_).attempts + attempt_increment, DELIVERIES_MAX
+        )
         if request.HasField("deliveries"):
-            deliveries = request.deliveries
-        holder = pending.touch_consumer(request.holder, now_ms, is_active=is_active)
-        at_ms = now_ms - request.idle_ms if request.idle_ms <= now_ms else now_ms
-        pending.redeliver(id_, holder, request.call_id, at_ms, deliveries)
+            delivery_count = request.deliveries
+        holder_id = pending_entries.touch_consumer(request.holder, now_ms, is_active=is_active)
+        delivered_at_ms = now_ms - request.idle_ms if request.idle_ms <= now_ms else now_ms
+        pending_entries.redeliver(id_, holder_id, request.call_id, delivered_at_ms, delivery_count)

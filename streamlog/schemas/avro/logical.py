@@ -43,15 +43,15 @@ def logical_type(node: AvroType) -> str | None:
     return None if node.kind == "fixed" and node.size != 16 else name
 
 
-def decode_logical_value(node: AvroType, name: str, stored: Any, *, native: bool) -> Any:
+def decode_logical_value(node: AvroType, name: str, raw_value: Any, *, native: bool) -> Any:
     """Convert the raw Avro value of a logical type, such as a date's day count, to a Python object.
 
     Without `native`, return the object's text instead. A value out of range is returned unchanged.
     """
     try:
-        value = _python_value(node, name, stored)
+        value = _python_value(node, name, raw_value)
     except (ValueError, OverflowError):
-        return stored
+        return raw_value
     if native:
         return value
     if isinstance(value, datetime | time):
@@ -60,23 +60,23 @@ def decode_logical_value(node: AvroType, name: str, stored: Any, *, native: bool
     return format(value, "f") if isinstance(value, Decimal) else str(value)
 
 
-def _python_value(node: AvroType, name: str, stored: Any) -> Any:
+def _python_value(node: AvroType, name: str, raw_value: Any) -> Any:
     if name == "decimal":
-        if len(stored) > _PRECISION_MAX:
+        if len(raw_value) > _PRECISION_MAX:
             raise OverflowError
-        unscaled = int.from_bytes(stored, signed=True)
-        return Decimal(f"{unscaled}E-{node.properties.get('scale', 0)}")
+        unscaled_value = int.from_bytes(raw_value, signed=True)
+        return Decimal(f"{unscaled_value}E-{node.properties.get('scale', 0)}")
     if name == "uuid":
-        value = UUID(stored) if node.kind == "string" else UUID(bytes=stored)
-        return value if node.kind == "fixed" or str(value) == stored else stored
+        value = UUID(raw_value) if node.kind == "string" else UUID(bytes=raw_value)
+        return value if node.kind == "fixed" or str(value) == raw_value else raw_value
     if name == "date":
-        return _EPOCH.date() + timedelta(days=stored)
-    elapsed = stored * _time_unit_of(name)
+        return _EPOCH.date() + timedelta(days=raw_value)
+    elapsed_time = raw_value * _time_unit_of(name)
     if name.startswith("time-"):
-        if elapsed.days:
+        if elapsed_time.days:
             raise OverflowError
-        return (_LOCAL_EPOCH + elapsed).time()
-    return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed
+        return (_LOCAL_EPOCH + elapsed_time).time()
+    return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed_time
 
 
 def encode_logical_value(node: AvroType, name: str, value: Any) -> Any:
@@ -121,11 +121,11 @@ def _time_unit_of(name: str) -> timedelta:
     return timedelta(microseconds=1000 if name.endswith("millis") else 1)
 
 
-def _parse_or_raise(parse: Any, value: Any, expected: str) -> Any:
+def _parse_or_raise(parse: Any, value: Any, expected_format: str) -> Any:
     try:
         return parse(str(value))
     except ValueError:
-        raise ValueError(expected) from None
+        raise ValueError(expected_format) from None
 
 
 def _decimal_bytes(node: AvroType, value: str | int | float | Decimal) -> bytes:
@@ -140,11 +140,13 @@ def _decimal_bytes(node: AvroType, value: str | int | float | Decimal) -> bytes:
         if number and not -scale <= number.adjusted() < precision - scale:
             raise refusal
         numerator, denominator = number.as_integer_ratio()
-        unscaled, remainder = divmod(numerator * 10**scale, denominator)
+        unscaled_value, remainder = divmod(numerator * 10**scale, denominator)
         if remainder:
             raise refusal
-        shortest = (~unscaled if unscaled < 0 else unscaled).bit_length() // 8 + 1
-        size = min(node.size, _PRECISION_MAX) if node.kind == "fixed" else shortest
-        return int(unscaled).to_bytes(size, signed=True)
+        minimum_size_bytes = (
+            ~unscaled_value if unscaled_value < 0 else unscaled_value
+        ).bit_length() // 8 + 1
+        size_bytes = min(node.size, _PRECISION_MAX) if node.kind == "fixed" else minimum_size_bytes
+        return int(unscaled_value).to_bytes(size_bytes, signed=True)
     except (ArithmeticError, ValueError):
         raise refusal from None

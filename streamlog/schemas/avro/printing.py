@@ -13,12 +13,12 @@ from streamlog.schemas.avro.types import AvroField, AvroType, relative_name
 from streamlog.schemas.json_text import dumps
 
 
-def to_text(root: AvroType, referenced: Iterable[str], *, normalize: bool) -> str:
-    """Return an Avro type as JSON schema text. The types in `referenced` appear only by name.
+def to_text(root: AvroType, referenced_names: Iterable[str], *, normalize: bool) -> str:
+    """Return an Avro type as JSON schema text. The types in `referenced_names` appear only by name.
 
     With `normalize`, properties, aliases and the keys of defaults are sorted.
     """
-    return dumps(_Printer(set(referenced), normalize).type_to_json(root, ""))
+    return dumps(_Printer(set(referenced_names), normalize).type_to_json(root, ""))
 
 
 class _Printer:
@@ -83,5 +83,5 @@ class _Printer:
         if self._normalize and isinstance(value, dict):
             return {key: self._normalize_value(value[key]) for key in sorted(value)}
         if self._normalize and isinstance(value, list):
-            return [self._normalize_value(item) for item in value]
+            return [self._normalize_value(element) for element in value]
         return value

@@ -24,8 +24,10 @@ def decode_avro(root: AvroType, payload: bytes, *, native: bool) -> Any:
     """Return the value of a payload, or raise `InvalidPayload`."""
     reader = _Reader(payload, native)
     value = reader.read_value(root, 0)
-    if extra := len(payload) - reader.position:
-        raise InvalidPayload(f"is followed by {extra:,} extra {'byte' if extra == 1 else 'bytes'}")
+    if extra_byte_count := len(payload) - reader.position:
+        raise InvalidPayload(
+            f"is followed by {extra_byte_count:,} extra {'byte' if extra_byte_count == 1 else 'bytes'}"
+        )
     return value
 
 
@@ -85,22 +87,22 @@ class _Reader:
 
     def _read_array_or_map(self, node: AvroType, depth: int) -> list[Any] | dict[str, Any]:
         is_map = node.kind == "map"
-        items: dict[Any, Any] = {}
+        values_by_key: dict[Any, Any] = {}
         while count := self._read_integer(64):
             # A negative count is followed by the size of the block, so that readers can skip it.
             size = self._read_integer(64) if count < 0 else None
             start = self.position
             self._spend_budget(abs(count), depth)
             for _ in range(abs(count)):
-                key = self._read_string() if is_map else len(items)
+                key = self._read_string() if is_map else len(values_by_key)
                 try:
-                    items[key] = self.read_value(node.children[0], depth)
+                    values_by_key[key] = self.read_value(node.children[0], depth)
                 except InvalidPayload as error:
                     error.path.insert(0, key)
                     raise
             if size is not None and size != self.position - start:
                 raise InvalidPayload(f"has a block whose size is not the stated {size:,} bytes")
-        return items if is_map else list(items.values())
+        return values_by_key if is_map else list(values_by_key.values())
 
     def _spend_budget(self, steps: int, depth: int) -> None:
         try:

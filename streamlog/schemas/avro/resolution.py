@@ -34,43 +34,51 @@ class AvroCompatibilityChecker:
         """
 
     def find_problems(
-        self, reader: AvroType, writer: AvroType, where: str, depth: int = 0
+        self, reader: AvroType, writer: AvroType, location: str, depth: int = 0
     ) -> list[str]:
         """Return the reasons why the Avro type `reader` cannot read data of the type `writer`.
 
-        `where` names the place in the schema, and begins each reason.
+        `location` names the place in the schema, and begins each reason.
         """
         self._comparison.budget.spend(1, depth)
-        readers = reader.branches
-        writers = writer.branches
+        reader_branches = reader.branches
+        writer_branches = writer.branches
         problems: list[str] = []
-        for written in writers:
-            self._comparison.budget.spend(len(readers))
-            candidates = [branch for branch in readers if _kinds_and_names_match(branch, written)]
-            results = []
+        for writer_branch in writer_branches:
+            self._comparison.budget.spend(len(reader_branches))
+            candidates = [
+                branch
+                for branch in reader_branches
+                if _kinds_and_names_match(branch, writer_branch)
+            ]
+            problems_per_candidate = []
             for candidate in candidates:
-                results.append(self._compare_contents(candidate, written, where, depth))
-                if not results[-1]:
+                problems_per_candidate.append(
+                    self._compare_contents(candidate, writer_branch, location, depth)
+                )
+                if not problems_per_candidate[-1]:
                     break
-            if not results:
-                problems.append(self._describe_type_mismatch(reader, writer, written, where))
-            elif results[-1]:
-                problems += results[0]
+            if not problems_per_candidate:
+                problems.append(
+                    self._describe_type_mismatch(reader, writer, writer_branch, location)
+                )
+            elif problems_per_candidate[-1]:
+                problems += problems_per_candidate[0]
         return list(dict.fromkeys(problems))[:PROBLEMS_MAX]
 
     def _compare_contents(
-        self, reader: AvroType, writer: AvroType, where: str, depth: int
+        self, reader: AvroType, writer: AvroType, location: str, depth: int
     ) -> list[str]:
         if reader.kind == "record":
             return self._compare_records(reader, writer, depth)
         if reader.kind == "enum":
-            return self._compare_enums(reader, writer, where)
+            return self._compare_enums(reader, writer, location)
         if reader.children:
-            return self.find_problems(reader.children[0], writer.children[0], where, depth + 1)
+            return self.find_problems(reader.children[0], writer.children[0], location, depth + 1)
         if reader.size != writer.size:
-            old, new = self._comparison.old_and_new(reader, writer)
-            change = f"has {old.size} bytes in {self._comparison.earlier_name}, but now {new.size}"
-            return [f"{where} {change}. Keep the size, or add a field with another name."]
+            old_type, new_type = self._comparison.old_and_new(reader, writer)
+            change = f"has {old_type.size} bytes in {self._comparison.earlier_name}, but now {new_type.size}"
+            return [f"{location} {change}. Keep the size, or add a field with another name."]
         return []
 
     def _compare_records(self, reader: AvroType, writer: AvroType, depth: int) -> list[str]:
@@ -79,53 +87,59 @@ class AvroCompatibilityChecker:
             problems = []
             for field in reader.fields.values():
                 self._comparison.budget.spend(1 + len(field.aliases))
-                where = f"The field '{shorten(f'{reader.name}.{field.name}')}'"
-                if written := _find_writer_field(field, writer):
-                    problems += self.find_problems(field.type, written.type, where, depth + 1)
+                location = f"The field '{shorten(f'{reader.name}.{field.name}')}'"
+                if writer_field := _find_writer_field(field, writer):
+                    problems += self.find_problems(
+                        field.type, writer_field.type, location, depth + 1
+                    )
                 elif not field.has_default:
-                    problems.append(self._describe_missing_default(where))
+                    problems.append(self._describe_missing_default(location))
             self._problems_by_record_pair[reader, writer] = list(dict.fromkeys(problems))[
                 :PROBLEMS_MAX
             ]
         return self._problems_by_record_pair[reader, writer]
 
-    def _describe_missing_default(self, where: str) -> str:
-        earlier = self._comparison.earlier_name
+    def _describe_missing_default(self, location: str) -> str:
+        earlier_name = self._comparison.earlier_name
         if self._comparison.is_backward:
-            return f"{where} is not in {earlier}, and it has no default. Give it a default."
+            return f"{location} is not in {earlier_name}, and it has no default. Give it a default."
         return (
-            f"{where} was removed, but {earlier} has no default for it. "
+            f"{location} was removed, but {earlier_name} has no default for it. "
             "Keep the field, or first register a version that gives it a default."
         )
 
-    def _compare_enums(self, reader: AvroType, writer: AvroType, where: str) -> list[str]:
+    def _compare_enums(self, reader: AvroType, writer: AvroType, location: str) -> list[str]:
         self._comparison.budget.spend(len(writer.symbols) // 16)
-        missing = [symbol for symbol in writer.symbols if symbol not in reader.symbol_set]
-        if not missing or reader.default_symbol is not None:
+        missing_symbols = [symbol for symbol in writer.symbols if symbol not in reader.symbol_set]
+        if not missing_symbols or reader.default_symbol is not None:
             return []
-        symbols = shorten(", ".join(missing[:50]))
-        earlier = self._comparison.earlier_name
+        symbols_text = shorten(", ".join(missing_symbols[:50]))
+        earlier_name = self._comparison.earlier_name
         if self._comparison.is_backward:
-            change = f"has lost symbols that {earlier} has: {symbols}"
-            return [f"{where} {change}. Keep them, or give the {reader} a default."]
-        change = f"has new symbols that {earlier} cannot read: {symbols}"
-        return [f"{where} {change}. First register a version that gives the {reader} a default."]
+            change = f"has lost symbols that {earlier_name} has: {symbols_text}"
+            return [f"{location} {change}. Keep them, or give the {reader} a default."]
+        change = f"has new symbols that {earlier_name} cannot read: {symbols_text}"
+        return [f"{location} {change}. First register a version that gives the {reader} a default."]
 
     def _describe_type_mismatch(
-        self, reader: AvroType, writer: AvroType, written: AvroType, where: str
+        self, reader: AvroType, writer: AvroType, writer_branch: AvroType, location: str
     ) -> str:
-        old, new = self._comparison.old_and_new(reader, writer)
-        earlier = self._comparison.earlier_name
-        change = f"{where} has the type {old} in {earlier}, but now {new}"
+        old_type, new_type = self._comparison.old_and_new(reader, writer)
+        earlier_name = self._comparison.earlier_name
+        change = f"{location} has the type {old_type} in {earlier_name}, but now {new_type}"
         if not self._comparison.is_backward:
             advice = "Keep the type, or add a field with another name."
-            return f"{change}, and {earlier} cannot read {written}. {advice}"
-        if written.name and any(branch.kind == written.kind for branch in reader.branches):
+            return f"{change}, and {earlier_name} cannot read {writer_branch}. {advice}"
+        if writer_branch.name and any(
+            branch.kind == writer_branch.kind for branch in reader.branches
+        ):
             return (
                 f"{change}. Keep the name. If the schema is not derived from a class, you can"
-                f" instead add '{shorten(written.name)}' to the aliases."
+                f" instead add '{shorten(writer_branch.name)}' to the aliases."
             )
-        return f"{change}, which cannot read {written}. Keep the type, or use a union with it."
+        return (
+            f"{change}, which cannot read {writer_branch}. Keep the type, or use a union with it."
+        )
 
 
 def _kinds_and_names_match(reader: AvroType, writer: AvroType) -> bool:

@@ -38,35 +38,38 @@ class AvroSchema(Schema):
         super().__init__(references)
         self._schema_by_type_name: dict[str, AvroSchema] = {}
         """The schema that defines each named type, which is this one or a reference."""
-        for name, other in references.items():
-            self._import_referenced_type_names(name, other)
-        known = {
-            name: other._named_types[name]  # noqa: SLF001
-            for name, other in self._schema_by_type_name.items()
+        for name, referenced_schema in references.items():
+            self._import_referenced_type_names(name, referenced_schema)
+        referenced_types = {
+            name: defining_schema._named_types[name]  # noqa: SLF001
+            for name, defining_schema in self._schema_by_type_name.items()
         }
-        self._root, named = build_type_graph(load_schema(text), known)
+        self._root, types_by_name = build_type_graph(load_schema(text), referenced_types)
         self._named_types: dict[str, AvroType] = {
-            name: named[name] for name in named if name not in known
+            name: types_by_name[name] for name in types_by_name if name not in referenced_types
         }
-        self.canonical = to_text(self._root, known, normalize=False)
-        self.normalized = to_text(self._root, known, normalize=True)
+        self.canonical = to_text(self._root, referenced_types, normalize=False)
+        self.normalized = to_text(self._root, referenced_types, normalize=True)
         self._drop_invalid_defaults()
         self._fastavro_named_types: dict[str, Any] = {
-            name: other._fastavro_named_types[name]  # noqa: SLF001
-            for name, other in self._schema_by_type_name.items()
+            name: defining_schema._fastavro_named_types[name]  # noqa: SLF001
+            for name, defining_schema in self._schema_by_type_name.items()
         }
         self._fastavro_schema = self._parse_with_fastavro()
 
-    def _import_referenced_type_names(self, reference: str, other: AvroSchema) -> None:
-        for name, definer in (
-            other._schema_by_type_name | dict.fromkeys(other._named_types, other)
+    def _import_referenced_type_names(
+        self, reference_name: str, referenced_schema: AvroSchema
+    ) -> None:
+        for name, defining_schema in (
+            referenced_schema._schema_by_type_name
+            | dict.fromkeys(referenced_schema._named_types, referenced_schema)
         ).items():
             if (
-                self._schema_by_type_name.setdefault(name, definer).fingerprint
-                != definer.fingerprint
+                self._schema_by_type_name.setdefault(name, defining_schema).fingerprint
+                != defining_schema.fingerprint
             ):
                 raise InvalidSchema(
-                    f"The reference {short_repr(reference)} and another one define the type "
+                    f"The reference {short_repr(reference_name)} and another one define the type "
                     f"{short_repr(name)} in different schemas. Refer to one version of it."
                 )
 
@@ -74,16 +77,16 @@ class AvroSchema(Schema):
         converter = AvroValueConverter(StepBudget(CHECK_STEPS_MAX), defaults=True)
         for record in self._named_types.values():
             for field in list(record.fields.values()):
-                where = f"the field '{record.name}.{field.name}'"
+                location = f"the field '{record.name}.{field.name}'"
                 try:
                     if field.has_default:
                         converter.convert(field.type, field.default)
                 except LimitExceeded as error:
-                    raise invalid_avro_error(where, f"its default {error}") from None
+                    raise invalid_avro_error(location, f"its default {error}") from None
                 except InvalidPayload as error:
-                    part = f"'{error.field}' in " if error.path else ""
-                    problem = f"{part}its default {error.problem}"
-                    self.flaw = self.flaw or str(invalid_avro_error(where, problem))
+                    field_prefix = f"'{error.field}' in " if error.path else ""
+                    problem = f"{field_prefix}its default {error.problem}"
+                    self.flaw = self.flaw or str(invalid_avro_error(location, problem))
                     record.fields[field.name] = replace(field, has_default=False, default=None)
 
     def _parse_with_fastavro(self) -> Any:

@@ -83,15 +83,15 @@ class AvroField:
 
 
 def build_type_graph(
-    source: Any, known: Mapping[str, AvroType]
+    source: Any, referenced_types: Mapping[str, AvroType]
 ) -> tuple[AvroType, dict[str, AvroType]]:
     """Build the `AvroType` graph from a schema's JSON. Return its root, and all named types by name.
 
-    `known` has the named types of the referenced schemas, which the result includes.
+    `referenced_types` has the named types of the referenced schemas, which the result includes.
     """
-    linker = _TypeGraphBuilder(dict(known))
+    builder = _TypeGraphBuilder(dict(referenced_types))
     try:
-        return linker.link(source, "", "the top level"), linker.named_types
+        return builder.link(source, "", "the top level"), builder.named_types
     except InvalidSchema as error:
         if not _resembles_json_schema(source):
             raise
@@ -105,158 +105,168 @@ def _resembles_json_schema(source: Any) -> bool:
         return False
     kind = source.get("type")
     return (
-        any(each in _JSON_SCHEMA_TYPES for each in (kind if isinstance(kind, list) else [kind]))
+        any(
+            type_name in _JSON_SCHEMA_TYPES
+            for type_name in (kind if isinstance(kind, list) else [kind])
+        )
         or any(key in source for key in _JSON_SCHEMA_KEYS)
         or _resembles_json_schema(source.get("items"))
     )
 
 
-def invalid_avro_error(where: str, problem: str) -> InvalidSchema:
+def invalid_avro_error(location: str, problem: str) -> InvalidSchema:
     """Return an InvalidSchema error that says where an Avro schema is wrong, and how."""
-    return InvalidSchema(f"The Avro schema is invalid at {shorten(where)}: {problem}.")
+    return InvalidSchema(f"The Avro schema is invalid at {shorten(location)}: {problem}.")
 
 
 @dataclass(slots=True)
 class _TypeGraphBuilder:
     named_types: dict[str, AvroType]
 
-    def link(self, source: Any, namespace: str, where: str) -> AvroType:
+    def link(self, source: Any, namespace: str, location: str) -> AvroType:
         if isinstance(source, str):
-            return self._look_up_type(source, namespace, where)
+            return self._look_up_type(source, namespace, location)
         if isinstance(source, list):
-            return self._build_union(source, namespace, where)
+            return self._build_union(source, namespace, location)
         if not isinstance(source, dict):
             raise invalid_avro_error(
-                where, f"{short_repr(source)} is not a type. Use a name, an object or a list"
+                location, f"{short_repr(source)} is not a type. Use a name, an object or a list"
             )
-        written_kind = _required_attribute(source, "type", str, where)
+        written_kind = _required_attribute(source, "type", str, location)
         kind = "record" if written_kind == "error" else written_kind
         if kind not in _KEYS_BY_KIND and kind not in PRIMITIVES:
-            return self._look_up_type(kind, namespace, where)
+            return self._look_up_type(kind, namespace, location)
         own_keys = ("type", *_KEYS_BY_KIND.get(kind, ()))
-        result = AvroType(kind, is_error=written_kind == "error")
-        result.properties = {key: value for key, value in source.items() if key not in own_keys}
+        avro_type = AvroType(kind, is_error=written_kind == "error")
+        avro_type.properties = {key: value for key, value in source.items() if key not in own_keys}
         if kind in ("array", "map"):
-            child = _required_attribute(source, _KEYS_BY_KIND[kind][0], object, where)
-            result.children = (self.link(child, namespace, where),)
+            child = _required_attribute(source, _KEYS_BY_KIND[kind][0], object, location)
+            avro_type.children = (self.link(child, namespace, location),)
         elif kind not in PRIMITIVES:
-            self._define_named_type(result, source, namespace, where)
-        return result
+            self._define_named_type(avro_type, source, namespace, location)
+        return avro_type
 
-    def _look_up_type(self, name: str, namespace: str, where: str) -> AvroType:
+    def _look_up_type(self, name: str, namespace: str, location: str) -> AvroType:
         if name in PRIMITIVES:
             return AvroType(name)
         full_name = _qualified_name(name, namespace)
         if full_name not in self.named_types:
             advice = "Define it before its first use, or add a reference to its schema"
             raise invalid_avro_error(
-                where, f"the type {short_repr(full_name)} is unknown. {advice}"
+                location, f"the type {short_repr(full_name)} is unknown. {advice}"
             )
         return self.named_types[full_name]
 
-    def _build_union(self, source: list[Any], namespace: str, where: str) -> AvroType:
+    def _build_union(self, source: list[Any], namespace: str, location: str) -> AvroType:
         branches: dict[tuple[str, str], AvroType] = {}
-        for item in source:
-            branch = self.link(item, namespace, where)
+        for branch_source in source:
+            branch = self.link(branch_source, namespace, location)
             if branch.kind == "union":
                 raise invalid_avro_error(
-                    where, "a union directly contains another union. Merge the two"
+                    location, "a union directly contains another union. Merge the two"
                 )
             if (branch.kind, branch.name) in branches:
-                raise invalid_avro_error(where, f"a union contains {branch} twice. Remove one")
+                raise invalid_avro_error(location, f"a union contains {branch} twice. Remove one")
             branches[branch.kind, branch.name] = branch
         return AvroType("union", children=tuple(branches.values()))
 
     def _define_named_type(
-        self, result: AvroType, source: dict[str, Any], namespace: str, where: str
+        self, named_type: AvroType, source: dict[str, Any], namespace: str, location: str
     ) -> None:
         if source.get("namespace") is not None:
-            namespace = _required_attribute(source, "namespace", str, where)
-        result.name = _qualified_name(_required_attribute(source, "name", str, where), namespace)
-        namespace, _, short_name = result.name.rpartition(".")
+            namespace = _required_attribute(source, "namespace", str, location)
+        named_type.name = _qualified_name(
+            _required_attribute(source, "name", str, location), namespace
+        )
+        namespace, _, short_name = named_type.name.rpartition(".")
         # Like Avro's Java library, this accepts any namespace. Connectors put hyphens there.
-        _check_name(short_name, where)
-        if len(result.name) > NAME_CHARACTERS_MAX:
+        _check_name(short_name, location)
+        if len(named_type.name) > NAME_CHARACTERS_MAX:
             raise invalid_avro_error(
-                where, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
+                location, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
             )
-        if result.name in PRIMITIVES or result.name in self.named_types:
+        if named_type.name in PRIMITIVES or named_type.name in self.named_types:
             advice = "Refer to it by its name, or choose another name"
             raise invalid_avro_error(
-                where, f"the type {short_repr(result.name)} is already defined. {advice}"
+                location, f"the type {short_repr(named_type.name)} is already defined. {advice}"
             )
-        self.named_types[result.name] = result
-        where = f"the {result.kind} '{result.name}'"
-        result.doc = _doc_of(source)
-        result.aliases = dict.fromkeys(
+        self.named_types[named_type.name] = named_type
+        location = f"the {named_type.kind} '{named_type.name}'"
+        named_type.doc = _doc_of(source)
+        named_type.aliases = dict.fromkeys(
             relative_name(_qualified_name(alias, namespace), namespace)
-            for alias in _aliases_of(source, where)
+            for alias in _aliases_of(source, location)
         )
-        if result.kind == "record":
-            for item in _required_attribute(source, "fields", list, where):
-                self._add_field(result, item, namespace, where)
-        elif result.kind == "enum":
-            _add_enum_symbols(result, source, where)
+        if named_type.kind == "record":
+            for field_source in _required_attribute(source, "fields", list, location):
+                self._add_field(named_type, field_source, namespace, location)
+        elif named_type.kind == "enum":
+            _add_enum_symbols(named_type, source, location)
         else:
-            result.size = _required_attribute(source, "size", int, where)
-            if isinstance(result.size, bool) or not 0 <= result.size < 2**31:
-                raise invalid_avro_error(where, f"'size' must be between 0 and {2**31 - 1}")
+            named_type.size = _required_attribute(source, "size", int, location)
+            if isinstance(named_type.size, bool) or not 0 <= named_type.size < 2**31:
+                raise invalid_avro_error(location, f"'size' must be between 0 and {2**31 - 1}")
 
-    def _add_field(self, record: AvroType, source: Any, namespace: str, where: str) -> None:
+    def _add_field(self, record: AvroType, source: Any, namespace: str, location: str) -> None:
         if not isinstance(source, dict):
-            raise invalid_avro_error(where, f"the field {short_repr(source)} must be an object")
-        name = _check_name(_required_attribute(source, "name", str, where), where)
+            raise invalid_avro_error(location, f"the field {short_repr(source)} must be an object")
+        name = _check_name(_required_attribute(source, "name", str, location), location)
         if name in record.fields:
             raise invalid_avro_error(
-                where, f"two fields have the name {short_repr(name)}. Rename one"
+                location, f"two fields have the name {short_repr(name)}. Rename one"
             )
-        where = f"the field '{record.name}.{name}'"
+        location = f"the field '{record.name}.{name}'"
         order = source.get("order", "ascending")
         if not isinstance(order, str) or order.lower() not in ("ascending", "descending", "ignore"):
-            raise invalid_avro_error(where, "'order' must be ascending, descending or ignore")
+            raise invalid_avro_error(location, "'order' must be ascending, descending or ignore")
         record.fields[name] = AvroField(
             name=name,
-            type=self.link(_required_attribute(source, "type", object, where), namespace, where),
+            type=self.link(
+                _required_attribute(source, "type", object, location), namespace, location
+            ),
             doc=_doc_of(source),
             has_default="default" in source,
             default=source.get("default"),
             order=order.lower(),
-            aliases=tuple(dict.fromkeys(_aliases_of(source, where))),
+            aliases=tuple(dict.fromkeys(_aliases_of(source, location))),
             properties={key: value for key, value in source.items() if key not in _FIELD_KEYS},
         )
 
 
-def _add_enum_symbols(enum: AvroType, source: dict[str, Any], where: str) -> None:
+def _add_enum_symbols(enum: AvroType, source: dict[str, Any], location: str) -> None:
     enum.symbols = tuple(
-        _check_name(item, where) for item in _required_attribute(source, "symbols", list, where)
+        _check_name(symbol, location)
+        for symbol in _required_attribute(source, "symbols", list, location)
     )
     enum.symbol_set = frozenset(enum.symbols)
     if len(enum.symbol_set) < len(enum.symbols):
-        raise invalid_avro_error(where, "a symbol is listed twice. Remove one")
+        raise invalid_avro_error(location, "a symbol is listed twice. Remove one")
     enum.default_symbol = source.get("default")
     if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
         raise invalid_avro_error(
-            where, f"the default {short_repr(enum.default_symbol)} must be one of the symbols"
+            location, f"the default {short_repr(enum.default_symbol)} must be one of the symbols"
         )
 
 
-def _required_attribute(source: dict[str, Any], key: str, expected: type, where: str) -> Any:
+def _required_attribute(
+    source: dict[str, Any], key: str, expected_type: type, location: str
+) -> Any:
     if key not in source:
-        raise invalid_avro_error(where, f"the attribute '{key}' is missing")
-    if not isinstance(source[key], expected):
-        noun = {str: "a string", list: "a list", int: "an integer"}[expected]
+        raise invalid_avro_error(location, f"the attribute '{key}' is missing")
+    if not isinstance(source[key], expected_type):
+        type_description = {str: "a string", list: "a list", int: "an integer"}[expected_type]
         raise invalid_avro_error(
-            where, f"'{key}' must be {noun}, but it is {short_repr(source[key])}"
+            location, f"'{key}' must be {type_description}, but it is {short_repr(source[key])}"
         )
     return source[key]
 
 
-def _check_name(name: Any, where: str) -> str:
+def _check_name(name: Any, location: str) -> str:
     if not isinstance(name, str) or not _NAME_PATTERN.fullmatch(name):
-        raise invalid_avro_error(where, f"{short_repr(name)} is not a valid name. {_NAME_RULE}")
+        raise invalid_avro_error(location, f"{short_repr(name)} is not a valid name. {_NAME_RULE}")
     if len(name) > NAME_CHARACTERS_MAX:
         raise invalid_avro_error(
-            where, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
+            location, f"a name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
         )
     return name
 
@@ -276,8 +286,8 @@ def _doc_of(source: dict[str, Any]) -> str | None:
     return doc if isinstance(doc, str) else None
 
 
-def _aliases_of(source: dict[str, Any], where: str) -> list[str]:
+def _aliases_of(source: dict[str, Any], location: str) -> list[str]:
     aliases = source.get("aliases", [])
     if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
-        raise invalid_avro_error(where, "'aliases' must be a list of strings")
+        raise invalid_avro_error(location, "'aliases' must be a list of strings")
     return aliases

@@ -61,27 +61,34 @@ class AvroValueConverter:
         if node.kind == "record" and isinstance(value, Mapping):
             return self._convert_record(node, value, depth)
         if node.kind == "array" and isinstance(value, list | tuple):
-            (items,) = node.children
+            (element_type,) = node.children
             return [
-                self._convert_child(index, items, item, depth) for index, item in enumerate(value)
+                self._convert_child(index, element_type, element, depth)
+                for index, element in enumerate(value)
             ]
         if node.kind == "map" and isinstance(value, Mapping):
-            (items,) = node.children
+            (element_type,) = node.children
             return {
-                _validate_map_key(key): self._convert_child(key, items, item, depth)
-                for key, item in value.items()
+                _validate_map_key(key): self._convert_child(key, element_type, element, depth)
+                for key, element in value.items()
             }
-        stored = value
-        if node.properties and not self._converts_defaults and (logical := logical_type(node)):
+        raw_value = value
+        if (
+            node.properties
+            and not self._converts_defaults
+            and (logical_type_name := logical_type(node))
+        ):
             try:
-                stored = encode_logical_value(node, logical, value)
+                raw_value = encode_logical_value(node, logical_type_name, value)
             except ValueError as error:
                 raise InvalidPayload(f"must be {error}, but it is {short_repr(value)}") from None
         try:
-            return self._convert_scalar(node, stored)
+            return self._convert_scalar(node, raw_value)
         except (ValueError, OverflowError):
-            expected = _describe_expected(node, self._takes_python_types)
-            raise InvalidPayload(f"must be {expected}, but it is {short_repr(value)}") from None
+            expected_description = _describe_expected(node, self._takes_python_types)
+            raise InvalidPayload(
+                f"must be {expected_description}, but it is {short_repr(value)}"
+            ) from None
 
     def _convert_child(self, step: str | int, node: AvroType, value: Any, depth: int) -> Any:
         try:
@@ -121,11 +128,11 @@ class AvroValueConverter:
             )
             if isinstance(value, Mapping):
                 # A record with exactly these fields is a better match than one that has defaults.
-                attempts.sort(key=lambda each: not _has_exactly_these_fields(each[0], value))
+                attempts.sort(key=lambda attempt: not _has_exactly_these_fields(attempt[0], value))
             if isinstance(value, Mapping) and len(value) == 1:
                 # Avro's JSON encoding names the branch, as in {"string": "text"}.
-                named = (branch for branch in node.children if branch.label in value)
-                attempts += [(branch, value[branch.label]) for branch in named]
+                named_branches = (branch for branch in node.children if branch.label in value)
+                attempts += [(branch, value[branch.label]) for branch in named_branches]
         errors = []
         for branch, candidate in attempts:
             try:
@@ -133,9 +140,9 @@ class AvroValueConverter:
             except InvalidPayload as error:
                 if branch.kind != "null":
                     errors.append(error)
-        deepest = max(reversed(errors), key=lambda error: len(error.path), default=None)
-        if deepest and (deepest.path or len(errors) == 1):
-            raise deepest
+        deepest_error = max(reversed(errors), key=lambda error: len(error.path), default=None)
+        if deepest_error and (deepest_error.path or len(errors) == 1):
+            raise deepest_error
         raise InvalidPayload(f"must have one of the types {node}, but it is {short_repr(value)}")
 
     def _convert_scalar(self, node: AvroType, value: Any) -> Any:
@@ -171,12 +178,12 @@ def _has_exactly_these_fields(branch: AvroType, value: Mapping[Any, Any]) -> boo
     return branch.kind == "record" and branch.fields.keys() == value.keys()
 
 
-def _would_branch_alter_value(branch: AvroType, value: Any, native: bool) -> bool:
+def _would_branch_alter_value(branch: AvroType, value: Any, has_python_types: bool) -> bool:
     """Return whether a union's branch should be tried last, because it would alter the value.
 
     For example, a float branch would round the number.
     """
-    if native and logical_type(branch):
+    if has_python_types and logical_type(branch):
         return not isinstance(value, date | time | Decimal | UUID)
     if branch.kind in ("bytes", "fixed"):
         return not isinstance(value, bytes | bytearray) and not logical_type(branch)
@@ -191,10 +198,14 @@ def _validate_map_key(key: Any) -> str:
     raise InvalidPayload(f"has the key {short_repr(key)}, which is not a string of valid Unicode")
 
 
-def _describe_expected(node: AvroType, native: bool) -> str:
+def _describe_expected(node: AvroType, has_python_types: bool) -> str:
     if node.kind == "enum":
         return f"one of the symbols {shorten(', '.join(node.symbols[:50]))}"
     if node.kind in ("bytes", "fixed"):
-        size = f"{node.size} " if node.kind == "fixed" else ""
-        return f"{size}bytes" if native else f"{size}bytes, or their base64 text"
+        size_prefix = f"{node.size} " if node.kind == "fixed" else ""
+        return (
+            f"{size_prefix}bytes"
+            if has_python_types
+            else f"{size_prefix}bytes, or their base64 text"
+        )
     return _EXPECTED_VALUE_BY_KIND[node.kind]

@@ -58,8 +58,8 @@ class Subschema:
         """Return the subschema's keywords, except those that are newer than its JSON Schema draft."""
         draft = self.document.draft
         return {
-            key: item
-            for key, item in self.source.items()
+            key: value
+            for key, value in self.source.items()
             if _FIRST_DRAFT_BY_KEYWORD.get(key, 0) <= draft
         }
 
@@ -95,8 +95,8 @@ class Subschema:
             raise self.invalid_schema_error(f"{short_repr(uri)} is not a valid URI") from None
 
     def invalid_schema_error(self, problem: str, *steps: str | int) -> InvalidSchema:
-        where = shorten("/".join((self.pointer, *map(str, steps))))
-        return InvalidSchema(f"The JSON schema is invalid at {where}: {problem}.")
+        location = shorten("/".join((self.pointer, *map(str, steps))))
+        return InvalidSchema(f"The JSON schema is invalid at {location}: {problem}.")
 
     def check_against_metaschema(self) -> None:
         """Validate this subschema against its draft's metaschema, ignoring nested subschemas.
@@ -109,16 +109,16 @@ class Subschema:
             raise self.invalid_schema_error(
                 f"{short_repr(self.source)} is not a schema. Use an object or a boolean"
             )
-        shallow = self.keywords()
-        for key, *inner in self._child_paths():
-            if not inner:
-                shallow[key] = {}
+        shallow_schema = self.keywords()
+        for key, *nested_path in self._child_paths():
+            if not nested_path:
+                shallow_schema[key] = {}
             else:
-                if shallow[key] is self.source[key]:
-                    shallow[key] = shallow[key].copy()
-                shallow[key][inner[0]] = {}
+                if shallow_schema[key] is self.source[key]:
+                    shallow_schema[key] = shallow_schema[key].copy()
+                shallow_schema[key][nested_path[0]] = {}
         try:
-            _metaschema_validator(self.document.draft).validate(shallow)
+            _metaschema_validator(self.document.draft).validate(shallow_schema)
         except jsonschema_rs.ValidationError as error:
             problem = shorten(error.message)
             if "anyOf" in problem:
@@ -132,10 +132,10 @@ class Subschema:
     def _child_paths(self) -> Iterator[tuple[Any, ...]]:
         for key, value in self.keywords().items():
             if key in _SCHEMA_MAP_KEYWORDS and isinstance(value, dict):
-                yield from ((key, name) for name, item in value.items() if isinstance(item, dict))
+                yield from ((key, name) for name, child in value.items() if isinstance(child, dict))
             elif key in _SCHEMA_LIST_KEYWORDS and isinstance(value, list):
                 yield from (
-                    (key, index) for index, item in enumerate(value) if isinstance(item, dict)
+                    (key, index) for index, child in enumerate(value) if isinstance(child, dict)
                 )
             elif key in _SINGLE_SCHEMA_KEYWORDS and isinstance(value, dict):
                 yield (key,)
@@ -145,23 +145,27 @@ class JsonSchemaDocument:
     """The JSON of one registered schema, with an index of its ids and anchors."""
 
     def __init__(self, source: Any, references: Mapping[str, JsonSchemaDocument]) -> None:
-        declared = source.get("$schema") if isinstance(source, dict) else None
-        uri = str(declared).rstrip("#").partition(":")[2]
+        declared_draft_uri = source.get("$schema") if isinstance(source, dict) else None
+        uri = str(declared_draft_uri).rstrip("#").partition(":")[2]
         self.draft = _DRAFT_BY_URI.get(uri, _DEFAULT_DRAFT)
         self.root = Subschema(self, source, "", "#").with_own_base_uri()
         self._references = references
         self._subschema_by_uri = {self.root.base_uri: self.root}
         self.anchors: dict[tuple[str, str], Subschema] = {}
-        pending = [self.root]
-        for subschema in pending:
+        subschemas = [self.root]
+        for subschema in subschemas:
             subschema.check_against_metaschema()
             self._index_ids_and_anchors(subschema)
             for child in subschema.children():
-                pending.append(child)
-                check_subschema_count(len(pending))
-        for name, other in references.items():
-            self._subschema_by_uri.setdefault(self.root.absolute_uri(name), other.root)
-            self._subschema_by_uri.setdefault(other.root.base_uri, other.root)
+                subschemas.append(child)
+                check_subschema_count(len(subschemas))
+        for name, referenced_document in references.items():
+            self._subschema_by_uri.setdefault(
+                self.root.absolute_uri(name), referenced_document.root
+            )
+            self._subschema_by_uri.setdefault(
+                referenced_document.root.base_uri, referenced_document.root
+            )
 
     def _index_ids_and_anchors(self, subschema: Subschema) -> None:
         if isinstance(subschema.source, dict):

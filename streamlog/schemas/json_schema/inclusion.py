@@ -60,44 +60,46 @@ class JsonSchemaSubsetChecker:
     ) -> list[str]:
         """Return the reasons why the reader refuses some of the writer's values."""
         self._budget.spend(1 + len(writer), depth)
-        pair = (reader, writer)
-        if reader is ACCEPT_ALL or pair in self._compatible_schema_pairs:
+        schema_pair = (reader, writer)
+        if reader is ACCEPT_ALL or schema_pair in self._compatible_schema_pairs:
             return []
-        if pair not in self._problems_by_schema_pair:
-            assumed = len(self._compatible_schema_pairs)
-            self._compatible_schema_pairs[pair] = None
+        if schema_pair not in self._problems_by_schema_pair:
+            assumed_pair_count = len(self._compatible_schema_pairs)
+            self._compatible_schema_pairs[schema_pair] = None
             problems = _first_problems(
                 self._check_each_branch_and_type(reader, writer, path, depth + 1)
             )
             if not problems:
                 return []
             # The pairs that passed in the meantime may have relied on this one.
-            while len(self._compatible_schema_pairs) > assumed:
+            while len(self._compatible_schema_pairs) > assumed_pair_count:
                 self._compatible_schema_pairs.popitem()
-            self._problems_by_schema_pair[pair] = problems
-        return self._problems_by_schema_pair[pair]
+            self._problems_by_schema_pair[schema_pair] = problems
+        return self._problems_by_schema_pair[schema_pair]
 
     def _check_each_branch_and_type(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
-        for parts in self._expand_writer_branches(writer):
-            kinds = ALL_KINDS.intersection(*(part.kinds for part in parts))
-            listed = next((part.values for part in parts if part.values is not None), None)
-            if listed is not None:
+        for writer_parts in self._expand_writer_branches(writer):
+            kinds = ALL_KINDS.intersection(*(part.kinds for part in writer_parts))
+            enum_values = next(
+                (part.values for part in writer_parts if part.values is not None), None
+            )
+            if enum_values is not None:
                 yield from self._check_enumerated_values(
-                    reader, parts, listed.values(), path, depth
+                    reader, writer_parts, enum_values.values(), path, depth
                 )
                 continue
-            hinted = frozenset[str]().union(*(part.implied_kinds for part in parts))
-            if kinds == ALL_KINDS and hinted and hinted <= reader.kinds:
+            implied_kinds = frozenset[str]().union(*(part.implied_kinds for part in writer_parts))
+            if kinds == ALL_KINDS and implied_kinds and implied_kinds <= reader.kinds:
                 kinds = reader.kinds
             for kind in filter(kinds.__contains__, VALUE_KINDS):
                 if kind in _ALL_VALUES_BY_KIND:
                     yield from self._check_enumerated_values(
-                        reader, parts, _ALL_VALUES_BY_KIND[kind], path, depth
+                        reader, writer_parts, _ALL_VALUES_BY_KIND[kind], path, depth
                     )
                 else:
-                    yield from self._check_values_of_type(reader, parts, kind, path, depth)
+                    yield from self._check_values_of_type(reader, writer_parts, kind, path, depth)
 
     def _expand_writer_branches(self, writer: WriterNodes) -> Iterator[WriterNodes]:
         """Yield each way to choose among the anyOf and oneOf branches of the writer's schema.
@@ -108,18 +110,18 @@ class JsonSchemaSubsetChecker:
             ({}, [[node] for node in writer])
         ]
         while stack:
-            parts, undecided = stack.pop()
-            while undecided and len(undecided[-1]) == 1:
-                (node,) = undecided.pop()
+            parts, undecided_groups = stack.pop()
+            while undecided_groups and len(undecided_groups[-1]) == 1:
+                (node,) = undecided_groups.pop()
                 self._budget.spend(1)
                 if node not in parts:
                     parts[node] = None
-                    undecided += [group for group in (node.any_of, node.one_of) if group]
-                    undecided += [[child] for child in self._effective_all_of(node)]
-            if undecided:
-                group = undecided.pop()
-                self._budget.spend(len(group) * (1 + (len(parts) + len(undecided)) // 8))
-                stack += [(dict(parts), [*undecided, [node]]) for node in reversed(group)]
+                    undecided_groups += [group for group in (node.any_of, node.one_of) if group]
+                    undecided_groups += [[child] for child in self._effective_all_of(node)]
+            if undecided_groups:
+                group = undecided_groups.pop()
+                self._budget.spend(len(group) * (1 + (len(parts) + len(undecided_groups)) // 8))
+                stack += [(dict(parts), [*undecided_groups, [node]]) for node in reversed(group)]
             else:
                 yield tuple(parts)
 
@@ -131,24 +133,26 @@ class JsonSchemaSubsetChecker:
         if not (node.unevaluated_properties or node.unevaluated_items):
             return node.all_of
         if node not in self._all_of_cache:
-            rest = JsonSchemaNode(
+            unevaluated_node = JsonSchemaNode(
                 other_properties=node.unevaluated_properties, other_items=node.unevaluated_items
             )
-            found = [node]
-            seen = {node}
-            for other in found:
+            reachable_nodes = [node]
+            visited_nodes = {node}
+            for subschema in reachable_nodes:
                 children = [
                     child
-                    for child in dict.fromkeys(other.in_place_subschemas())
-                    if child not in seen
+                    for child in dict.fromkeys(subschema.in_place_subschemas())
+                    if child not in visited_nodes
                 ]
                 self._budget.spend(
-                    1 + len(children) + len(other.properties) + len(other.prefix_items)
+                    1 + len(children) + len(subschema.properties) + len(subschema.prefix_items)
                 )
-                seen.update(children)
-                found += children
-                _exempt_from_unevaluated_rules(rest, other, is_inner=other is not node)
-            self._all_of_cache[node] = [*node.all_of, rest]
+                visited_nodes.update(children)
+                reachable_nodes += children
+                _exempt_from_unevaluated_rules(
+                    unevaluated_node, subschema, is_inner=subschema is not node
+                )
+            self._all_of_cache[node] = [*node.all_of, unevaluated_node]
         return self._all_of_cache[node]
 
     def _check_enumerated_values(
@@ -237,10 +241,10 @@ class JsonSchemaSubsetChecker:
         return not self.find_problems(reader, (writer,), (), depth + 1)
 
     def _satisfies_not_keyword(
-        self, negated: JsonSchemaNode, writer: WriterNodes, kind: str, depth: int
+        self, negated_schema: JsonSchemaNode, writer: WriterNodes, kind: str, depth: int
     ) -> bool:
-        return kind not in negated.kinds or any(
-            part.negated and self._accepts_all_values_of(part.negated, negated, depth)
+        return kind not in negated_schema.kinds or any(
+            part.negated and self._accepts_all_values_of(part.negated, negated_schema, depth)
             for part in writer
         )
 
@@ -251,20 +255,23 @@ class JsonSchemaSubsetChecker:
         kind: str,
         depth: int,
     ) -> bool:
-        test, *branches = condition
-        given = [ACCEPT_ALL, ACCEPT_ALL]
-        for other_test, *other_branches in (part.condition for part in writer if part.condition):
-            if self._accepts_all_values_of(test, other_test, depth) and self._accepts_all_values_of(
-                other_test, test, depth
-            ):
-                given = other_branches
+        if_schema, *reader_branches = condition
+        writer_branches = [ACCEPT_ALL, ACCEPT_ALL]
+        for writer_if_schema, *other_branches in (
+            part.condition for part in writer if part.condition
+        ):
+            if self._accepts_all_values_of(
+                if_schema, writer_if_schema, depth
+            ) and self._accepts_all_values_of(writer_if_schema, if_schema, depth):
+                writer_branches = other_branches
                 if all(
-                    self._accepts_all_values_of(*pair, depth)
-                    for pair in zip(branches, given, strict=True)
+                    self._accepts_all_values_of(*branch_pair, depth)
+                    for branch_pair in zip(reader_branches, writer_branches, strict=True)
                 ):
                     return True
         return not any(
-            self._check_values_of_type(branch, writer, kind, (), depth + 1) for branch in branches
+            self._check_values_of_type(branch, writer, kind, (), depth + 1)
+            for branch in reader_branches
         )
 
     def _check_properties(
@@ -275,32 +282,32 @@ class JsonSchemaSubsetChecker:
             sum(len(node.properties) + len(node.pattern_properties) for node in nodes)
         )
         restricts_others = reader.other_properties or reader.pattern_properties
-        declaring = nodes if restricts_others else (reader,)
-        for name in {name: None for node in declaring for name in node.properties}:
-            written = tuple(
+        declaring_nodes = nodes if restricts_others else (reader,)
+        for name in {name: None for node in declaring_nodes for name in node.properties}:
+            writer_schemas = tuple(
                 child for part in writer for child in self._schemas_for_property(part, name)
             )
             for child in self._schemas_for_property(reader, name):
-                yield from self._check_property_or_item(child, written, (*path, name), depth)
+                yield from self._check_property_or_item(child, writer_schemas, (*path, name), depth)
         patterns = (pattern.source for node in nodes for pattern in node.pattern_properties)
-        for source in (*dict.fromkeys(patterns), None) if restricts_others else ():
+        for pattern_source in (*dict.fromkeys(patterns), None) if restricts_others else ():
             self._budget.spend(sum(1 + len(node.pattern_properties) // 8 for node in nodes))
-            written = tuple(
-                child for part in writer for child in _schemas_for_pattern(part, source)
+            writer_schemas = tuple(
+                child for part in writer for child in _schemas_for_pattern(part, pattern_source)
             )
-            for child in _schemas_for_pattern(reader, source):
+            for child in _schemas_for_pattern(reader, pattern_source):
                 yield from self._check_property_or_item(
-                    child, written, (*path, source or _ANY_NAME), depth
+                    child, writer_schemas, (*path, pattern_source or _ANY_NAME), depth
                 )
 
     def _schemas_for_property(self, node: JsonSchemaNode, name: str) -> list[JsonSchemaNode]:
         """Return the subschemas that a node applies to a property."""
         self._budget.spend(1)
         patterns = node.pattern_properties.items()
-        found = [child for pattern, child in patterns if pattern.matches(name, self._budget)]
+        subschemas = [child for pattern, child in patterns if pattern.matches(name, self._budget)]
         if name in node.properties:
-            found.append(node.properties[name])
-        return found or _as_list(node.other_properties)
+            subschemas.append(node.properties[name])
+        return subschemas or _as_list(node.other_properties)
 
     def _check_property_or_item(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
@@ -325,85 +332,106 @@ class JsonSchemaSubsetChecker:
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
         self._budget.spend(sum(len(node.required) for node in (reader, *writer)) // 4)
-        present = {name for part in writer for name in part.required}
+        always_present_names = {name for part in writer for name in part.required}
         for name in reader.required:
-            if name not in present and not reader.properties.get(name, ACCEPT_ALL).has_default:
+            if (
+                name not in always_present_names
+                and not reader.properties.get(name, ACCEPT_ALL).has_default
+            ):
                 yield self._messages.describe_newly_required((*path, name))
         for name in reader.dependent_required | reader.dependent_schemas:
             if any(REJECT_ALL in self._schemas_for_property(part, name) for part in writer):
                 continue
-            needed = reader.dependent_required.get(name, ())
-            given = [other for part in writer for other in part.dependent_required.get(name, ())]
-            self._budget.spend((len(needed) + len(given)) // 4)
-            schemas = [
+            reader_dependencies = reader.dependent_required.get(name, ())
+            writer_dependencies = [
+                dependency
+                for part in writer
+                for dependency in part.dependent_required.get(name, ())
+            ]
+            self._budget.spend((len(reader_dependencies) + len(writer_dependencies)) // 4)
+            writer_schemas = [
                 part.dependent_schemas[name] for part in writer if name in part.dependent_schemas
             ]
-            schema = reader.dependent_schemas.get(name, ACCEPT_ALL)
-            if set(needed).difference(given, [name]) - present or self.find_problems(
-                schema, (_NODE_OF_KIND["object"], *schemas), path, depth
+            reader_schema = reader.dependent_schemas.get(name, ACCEPT_ALL)
+            if set(reader_dependencies).difference(
+                writer_dependencies, [name]
+            ) - always_present_names or self.find_problems(
+                reader_schema, (_NODE_OF_KIND["object"], *writer_schemas), path, depth
             ):
                 yield self._messages.describe_stricter_rule(
                     path, f"the dependencies of '{shorten(name)}'"
                 )
-        names = (
+        writer_name_schemas = (
             _NODE_OF_KIND["string"],
             *(part.property_names for part in writer if part.property_names),
         )
-        if reader.property_names and self.find_problems(reader.property_names, names, path, depth):
+        if reader.property_names and self.find_problems(
+            reader.property_names, writer_name_schemas, path, depth
+        ):
             yield self._messages.describe_stricter_rule(path, "propertyNames")
 
     def _check_array(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
-        positions = max(len(node.prefix_items) for node in (reader, *writer))
-        for index in range(positions + 1):
+        prefix_length = max(len(node.prefix_items) for node in (reader, *writer))
+        for index in range(prefix_length + 1):
             self._budget.spend(1 + len(writer))
-            written = tuple(child for part in writer for child in _schemas_for_index(part, index))
-            step = index if index < positions else _ANY_NAME
-            if REJECT_ALL in written or any(
-                index >= p.bounds.get("maxItems", index + 1) for p in writer
+            writer_schemas = tuple(
+                child for part in writer for child in _schemas_for_index(part, index)
+            )
+            step = index if index < prefix_length else _ANY_NAME
+            if REJECT_ALL in writer_schemas or any(
+                index >= part.bounds.get("maxItems", index + 1) for part in writer
             ):
                 break
             for child in _schemas_for_index(reader, index):
-                yield from self._check_property_or_item(child, written, (*path, step), depth)
+                yield from self._check_property_or_item(child, writer_schemas, (*path, step), depth)
         if reader.contains and not self._satisfies_contains(reader, reader.contains, writer, depth):
             yield self._messages.describe_stricter_rule(path, "contains")
 
     def _satisfies_contains(
-        self, reader: JsonSchemaNode, wanted: JsonSchemaNode, writer: WriterNodes, depth: int
+        self,
+        reader: JsonSchemaNode,
+        contains_schema: JsonSchemaNode,
+        writer: WriterNodes,
+        depth: int,
     ) -> bool:
-        lowest = reader.bounds.get("minContains", 1)
-        highest = reader.bounds.get("maxContains")
-        has_enough = lowest == 0
-        has_few_enough = highest is None
+        min_contains = reader.bounds.get("minContains", 1)
+        max_contains = reader.bounds.get("maxContains")
+        has_enough = min_contains == 0
+        has_few_enough = max_contains is None
         for part in writer:
-            if part.contains and part.bounds.get("minContains", 1) >= lowest:
-                has_enough |= self._accepts_all_values_of(wanted, part.contains, depth)
+            if part.contains and part.bounds.get("minContains", 1) >= min_contains:
+                has_enough |= self._accepts_all_values_of(contains_schema, part.contains, depth)
             if (
                 part.contains
-                and highest is not None
-                and part.bounds.get("maxContains", highest + 1) <= highest
+                and max_contains is not None
+                and part.bounds.get("maxContains", max_contains + 1) <= max_contains
             ):
-                has_few_enough |= self._accepts_all_values_of(part.contains, wanted, depth)
+                has_few_enough |= self._accepts_all_values_of(part.contains, contains_schema, depth)
         return has_enough and has_few_enough
 
 
 def _exempt_from_unevaluated_rules(
-    rest: JsonSchemaNode, other: JsonSchemaNode, *, is_inner: bool
+    unevaluated_node: JsonSchemaNode, subschema: JsonSchemaNode, *, is_inner: bool
 ) -> None:
-    """Exempt the properties and items that the subschema `other` covers from `unevaluated…` rules.
+    """Exempt the properties and items that `subschema` covers from `unevaluated…` rules.
 
-    `rest` is the node that stands for those rules, and is changed in place.
+    `unevaluated_node` is the node that stands for those rules, and is changed in place.
     """
-    rest.properties |= dict.fromkeys(other.properties, ACCEPT_ALL)
-    rest.pattern_properties |= dict.fromkeys(other.pattern_properties, ACCEPT_ALL)
-    rest.prefix_items += [ACCEPT_ALL] * (len(other.prefix_items) - len(rest.prefix_items))
-    if other.other_properties or (is_inner and other.unevaluated_properties):
-        rest.other_properties = None
-    if other.other_items or (is_inner and other.unevaluated_items):
-        rest.other_items = None
-    elif other.contains and other.contains_evaluates and rest.other_items:
-        rest.other_items = JsonSchemaNode(any_of=[other.contains, rest.other_items])
+    unevaluated_node.properties |= dict.fromkeys(subschema.properties, ACCEPT_ALL)
+    unevaluated_node.pattern_properties |= dict.fromkeys(subschema.pattern_properties, ACCEPT_ALL)
+    unevaluated_node.prefix_items += [ACCEPT_ALL] * (
+        len(subschema.prefix_items) - len(unevaluated_node.prefix_items)
+    )
+    if subschema.other_properties or (is_inner and subschema.unevaluated_properties):
+        unevaluated_node.other_properties = None
+    if subschema.other_items or (is_inner and subschema.unevaluated_items):
+        unevaluated_node.other_items = None
+    elif subschema.contains and subschema.contains_evaluates and unevaluated_node.other_items:
+        unevaluated_node.other_items = JsonSchemaNode(
+            any_of=[subschema.contains, unevaluated_node.other_items]
+        )
 
 
 def _schemas_for_pattern(node: JsonSchemaNode, source: str | None) -> list[JsonSchemaNode]:
@@ -412,10 +440,10 @@ def _schemas_for_pattern(node: JsonSchemaNode, source: str | None) -> list[JsonS
     They come from `patternProperties`, or else from `additionalProperties`. A `source` of None stands
     for a name that matches no regex.
     """
-    found = [
+    subschemas = [
         child for pattern, child in node.pattern_properties.items() if pattern.source == source
     ]
-    return found or _as_list(node.other_properties)
+    return subschemas or _as_list(node.other_properties)
 
 
 def _schemas_for_index(node: JsonSchemaNode, index: int) -> list[JsonSchemaNode]:

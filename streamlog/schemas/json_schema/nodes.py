@@ -183,19 +183,21 @@ class _SchemaGraphBuilder:
         node.one_of = self._nodes_for_list_keyword(subschema, keywords, "oneOf")
         node.negated = self._node_for_optional_keyword(subschema, keywords, "not")
         if "if" in keywords:
-            test, then, otherwise = (
+            if_schema, then_schema, else_schema = (
                 self._node_for_optional_keyword(subschema, keywords, key) or ACCEPT_ALL
                 for key in ("if", "then", "else")
             )
-            node.condition = (test, then, otherwise)
+            node.condition = (if_schema, then_schema, else_schema)
 
     def _fill_array_keywords(
         self, node: JsonSchemaNode, subschema: Subschema, keywords: dict[str, Any]
     ) -> None:
         is_tuple = isinstance(keywords.get("items"), list)
-        prefix, others = ("items", "additionalItems") if is_tuple else ("prefixItems", "items")
-        node.prefix_items = self._nodes_for_list_keyword(subschema, keywords, prefix)
-        node.other_items = self._node_for_optional_keyword(subschema, keywords, others)
+        prefix_keyword, other_items_keyword = (
+            ("items", "additionalItems") if is_tuple else ("prefixItems", "items")
+        )
+        node.prefix_items = self._nodes_for_list_keyword(subschema, keywords, prefix_keyword)
+        node.other_items = self._node_for_optional_keyword(subschema, keywords, other_items_keyword)
         node.unevaluated_items = self._node_for_optional_keyword(
             subschema, keywords, "unevaluatedItems"
         )
@@ -277,8 +279,8 @@ def _cycle_error(subschema: Subschema) -> InvalidSchema:
 
 def _fill_simple_keywords(node: JsonSchemaNode, keywords: dict[str, Any]) -> None:
     if "type" in keywords:
-        names = [keywords["type"]] if isinstance(keywords["type"], str) else keywords["type"]
-        node.kinds = frozenset([*names, "integer"] if "number" in names else names)
+        type_names = [keywords["type"]] if isinstance(keywords["type"], str) else keywords["type"]
+        node.kinds = frozenset([*type_names, "integer"] if "number" in type_names else type_names)
     node.implied_kinds = frozenset(
         kind for kind in VALUE_KINDS if keywords.keys() & _KEYWORDS_BY_KIND.get(kind, ())
     )
@@ -287,14 +289,19 @@ def _fill_simple_keywords(node: JsonSchemaNode, keywords: dict[str, Any]) -> Non
     if "const" in keywords:
         key = json_equality_key(keywords["const"])
         node.values = {key: keywords["const"]} if node.values is None or key in node.values else {}
-    sizes = (name for pair in SIZE_KEYWORDS.values() for name in pair)
-    for name in (*sizes, "minimum", "maximum", "minContains", "maxContains"):
+    size_keywords = (name for keyword_pair in SIZE_KEYWORDS.values() for name in keyword_pair)
+    for name in (*size_keywords, "minimum", "maximum", "minContains", "maxContains"):
         if name in keywords:
             node.bounds[name] = keywords[name]
-    for exclusive, inclusive in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
-        bound = keywords.get(exclusive, False)
+    for exclusive_keyword, inclusive_keyword in (
+        ("exclusiveMinimum", "minimum"),
+        ("exclusiveMaximum", "maximum"),
+    ):
+        bound = keywords.get(exclusive_keyword, False)
         if bound is not False:  # In draft 4 it is a flag for the other keyword.
-            node.bounds[exclusive] = node.bounds.pop(inclusive) if bound is True else bound
+            node.bounds[exclusive_keyword] = (
+                node.bounds.pop(inclusive_keyword) if bound is True else bound
+            )
     node.multiple_of = keywords.get("multipleOf")
     node.unique_items = keywords.get("uniqueItems", False)
     node.required = dict.fromkeys(keywords.get("required", ()))

@@ -39,50 +39,55 @@ class Re2Pattern:
         if len(source) > PATTERN_CHARACTERS_MAX:
             raise ValueError(f"it exceeds the limit of {PATTERN_CHARACTERS_MAX:,} characters")
         self.source = source
-        parts = _split_lookaheads(_tokenize(source))
-        if len(parts) - 1 > LOOKAHEADS_MAX:
+        expressions = _split_lookaheads(_tokenize(source))
+        if len(expressions) - 1 > LOOKAHEADS_MAX:
             raise ValueError(f"it has more than the limit of {LOOKAHEADS_MAX} lookaheads")
-        self._compiled_expressions = [(_compile_re2(text), wanted) for text, wanted in parts]
-        self.expression_count = len(parts)
+        self._compiled_expressions = [
+            (_compile_re2(text), should_match) for text, should_match in expressions
+        ]
+        self.expression_count = len(expressions)
         self.instruction_count = sum(
-            int(part.programsize) for part, _ in self._compiled_expressions
+            int(expression.programsize) for expression, _ in self._compiled_expressions
         )
 
     def matches(self, text: str, budget: StepBudget) -> bool:
-        encoded = text.encode(errors="surrogatepass")
+        encoded_text = text.encode(errors="surrogatepass")
         budget.spend(
             2 * len(self._compiled_expressions)
-            + self.instruction_count * len(encoded) // _WORK_PER_STEP
+            + self.instruction_count * len(encoded_text) // _WORK_PER_STEP
         )
         return all(
-            (part.search(encoded) is not None) == wanted
-            for part, wanted in self._compiled_expressions
+            (expression.search(encoded_text) is not None) == should_match
+            for expression, should_match in self._compiled_expressions
         )
 
 
 def _tokenize(source: str) -> list[str]:
     """Split a pattern into tokens in RE2's syntax. A whole character class is one token."""
     tokens: list[str] = []
-    in_class = False
-    for piece in _TOKEN.findall(source):
-        if in_class:
+    is_in_class = False
+    for element in _TOKEN.findall(source):
+        if is_in_class:
             tokens[-1] += {"\\s": _JAVASCRIPT_WHITESPACE, "[": "\\["}.get(
-                piece
-            ) or _translate_unicode_escape(piece)
-            in_class = piece != "]"
+                element
+            ) or _translate_unicode_escape(element)
+            is_in_class = element != "]"
         else:
-            spaces = {"\\s": f"[{_JAVASCRIPT_WHITESPACE}]", "\\S": f"[^{_JAVASCRIPT_WHITESPACE}]"}
-            tokens.append(spaces.get(piece) or _translate_unicode_escape(piece))
-            in_class = piece == "["
-    return ["(?s:.)" if piece == "[^]" else piece for piece in tokens]
+            whitespace_classes = {
+                "\\s": f"[{_JAVASCRIPT_WHITESPACE}]",
+                "\\S": f"[^{_JAVASCRIPT_WHITESPACE}]",
+            }
+            tokens.append(whitespace_classes.get(element) or _translate_unicode_escape(element))
+            is_in_class = element == "["
+    return ["(?s:.)" if element == "[^]" else element for element in tokens]
 
 
-def _translate_unicode_escape(piece: str) -> str:
-    if not piece.startswith("\\u") or len(piece) == 2:
-        return piece
-    if piece.endswith("{"):
+def _translate_unicode_escape(token: str) -> str:
+    if not token.startswith("\\u") or len(token) == 2:
+        return token
+    if token.endswith("{"):
         return "\\x{"
-    character = bytes.fromhex(piece.replace("\\u", "")).decode("utf-16-be", "surrogatepass")
+    character = bytes.fromhex(token.replace("\\u", "")).decode("utf-16-be", "surrogatepass")
     return f"\\x{{{ord(character):X}}}"
 
 
@@ -91,19 +96,21 @@ def _split_lookaheads(tokens: list[str]) -> list[tuple[str, bool]]:
 
     Return each expression with True if a text must match it, or False if a text must not.
     """
-    parts = []
+    lookaheads = []
     start = 1
     depth = 0
-    for index, piece in enumerate(tokens):
-        depth += piece.startswith("(") - (piece == ")")
-        if depth == 0 and piece == "|":
+    for index, element in enumerate(tokens):
+        depth += element.startswith("(") - (element == ")")
+        if depth == 0 and element == "|":
             return [("".join(tokens), True)]
         if depth == 0 and index > start and tokens[0] == "^" and tokens[start] in ("(?=", "(?!"):
-            parts.append((f"^(?:{''.join(tokens[start + 1 : index])})", tokens[start] == "(?="))
+            lookaheads.append(
+                (f"^(?:{''.join(tokens[start + 1 : index])})", tokens[start] == "(?=")
+            )
             start = index + 1
-    if parts and tokens[start : start + 1] in (["?"], ["*"], ["+"], ["{"]):
+    if lookaheads and tokens[start : start + 1] in (["?"], ["*"], ["+"], ["{"]):
         return [("".join(tokens), True)]
-    return [*parts, ("".join(tokens[:1] + tokens[start:]), True)]
+    return [*lookaheads, ("".join(tokens[:1] + tokens[start:]), True)]
 
 
 def _compile_re2(text: str) -> Any:

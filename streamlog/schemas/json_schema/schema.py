@@ -32,7 +32,9 @@ class JsonSchema(Schema):
     def __init__(self, text: str, references: Mapping[str, Self]) -> None:
         super().__init__(references)
         source = load_schema(text)
-        documents = {name: other.document for name, other in references.items()}
+        documents = {
+            name: referenced_schema.document for name, referenced_schema in references.items()
+        }
         self.document: JsonSchemaDocument = JsonSchemaDocument(source, documents)
         self._root, self._steps_per_validation_pass = compile_schema_graph(self.document)
         self.canonical = dumps(source)

@@ -65,26 +65,26 @@ class JsonValueValidator:
         if kind not in node.kinds:
             if not node.kinds:
                 raise InvalidPayload("is not allowed by the schema")
-            hidden = "integer" if "number" in node.kinds else ""
-            types = " or ".join(
-                name for name in VALUE_KINDS if name in node.kinds and name != hidden
+            omitted_type = "integer" if "number" in node.kinds else ""
+            types_text = " or ".join(
+                name for name in VALUE_KINDS if name in node.kinds and name != omitted_type
             )
             raise InvalidPayload(
-                f"must have the type {types}, but it is {_describe_briefly(value)}"
+                f"must have the type {types_text}, but it is {_describe_briefly(value)}"
             )
         if node.values is not None and self._equality_key_within_budget(value) not in node.values:
-            allowed = ", ".join(map(_describe_briefly, islice(node.values.values(), 5)))
-            more = ", …" * (len(node.values) > 5)
+            allowed_values_text = ", ".join(map(_describe_briefly, islice(node.values.values(), 5)))
+            ellipsis_suffix = ", …" * (len(node.values) > 5)
             raise InvalidPayload(
-                f"must be one of [{allowed}{more}], but it is {_describe_briefly(value)}"
+                f"must be one of [{allowed_values_text}{ellipsis_suffix}], but it is {_describe_briefly(value)}"
             )
         if node.bounds:
             _check_bounds(node, value, kind)
-        evaluated: EvaluatedMembers = set()
+        evaluated_members: EvaluatedMembers = set()
         if kind == "object":
-            self._check_object(node, value, evaluated, depth + 1)
+            self._check_object(node, value, evaluated_members, depth + 1)
         elif kind == "array":
-            self._check_array(node, value, evaluated, depth + 1)
+            self._check_array(node, value, evaluated_members, depth + 1)
         elif kind == "string":
             if node.pattern and not node.pattern.matches(value, self._budget):
                 raise InvalidPayload(f"must match the pattern {short_repr(node.pattern.source)}")
@@ -93,14 +93,16 @@ class JsonValueValidator:
             if not is_multiple(value, node.multiple_of):
                 raise InvalidPayload(f"must be a multiple of {short_repr(node.multiple_of)}")
         if node.all_of or node.any_of or node.one_of or node.negated or node.condition:
-            self._check_combinators(node, value, evaluated, depth + 1)
+            self._check_combinators(node, value, evaluated_members, depth + 1)
         if kind == "object" and node.unevaluated_properties:
-            self._check_unevaluated(node.unevaluated_properties, value, value, evaluated, depth + 1)
+            self._check_unevaluated(
+                node.unevaluated_properties, value, value, evaluated_members, depth + 1
+            )
         elif kind == "array" and node.unevaluated_items:
             self._check_unevaluated(
-                node.unevaluated_items, value, range(len(value)), evaluated, depth + 1
+                node.unevaluated_items, value, range(len(value)), evaluated_members, depth + 1
             )
-        return evaluated
+        return evaluated_members
 
     def _check_or_return_error(
         self, node: JsonSchemaNode, value: Any, depth: int
@@ -119,12 +121,17 @@ class JsonValueValidator:
             raise
 
     def _check_unevaluated(
-        self, node: JsonSchemaNode, value: Any, steps: Any, evaluated: EvaluatedMembers, depth: int
+        self,
+        node: JsonSchemaNode,
+        value: Any,
+        steps: Any,
+        evaluated_members: EvaluatedMembers,
+        depth: int,
     ) -> None:
         for step in steps:
-            if step not in evaluated:
+            if step not in evaluated_members:
                 self._check_child(node, value, step, depth)
-                evaluated.add(step)
+                evaluated_members.add(step)
 
     def _equality_key_within_budget(self, value: Any) -> str:
         key = json_equality_key(value)
@@ -132,7 +139,11 @@ class JsonValueValidator:
         return key
 
     def _check_object(
-        self, node: JsonSchemaNode, value: dict[str, Any], evaluated: EvaluatedMembers, depth: int
+        self,
+        node: JsonSchemaNode,
+        value: dict[str, Any],
+        evaluated_members: EvaluatedMembers,
+        depth: int,
     ) -> None:
         self._budget.spend((len(value) + len(node.required)) // 8)
         for name in node.required:
@@ -141,50 +152,68 @@ class JsonValueValidator:
         for name in value:
             if name in node.properties:
                 self._check_child(node.properties[name], value, name, depth)
-                evaluated.add(name)
+                evaluated_members.add(name)
             for pattern, child in node.pattern_properties.items():
                 if pattern.matches(name, self._budget):
                     self._check_child(child, value, name, depth)
-                    evaluated.add(name)
+                    evaluated_members.add(name)
             if node.property_names and not self.accepts(node.property_names, name, depth):
                 raise InvalidPayload("has a name that 'propertyNames' does not allow", [name])
-            for other in node.dependent_required.get(name, ()):
+            for dependency in node.dependent_required.get(name, ()):
                 self._budget.spend(1)
-                if other not in value:
-                    raise InvalidPayload(f"is required when '{shorten(name)}' is present", [other])
+                if dependency not in value:
+                    raise InvalidPayload(
+                        f"is required when '{shorten(name)}' is present", [dependency]
+                    )
         if node.other_properties:
-            self._check_unevaluated(node.other_properties, value, value, evaluated, depth)
+            self._check_unevaluated(node.other_properties, value, value, evaluated_members, depth)
         for name in value if node.dependent_schemas else ():
             if name in node.dependent_schemas:
-                evaluated |= self.check(node.dependent_schemas[name], value, depth)
+                evaluated_members |= self.check(node.dependent_schemas[name], value, depth)
 
     def _check_array(
-        self, node: JsonSchemaNode, value: list[Any], evaluated: EvaluatedMembers, depth: int
+        self,
+        node: JsonSchemaNode,
+        value: list[Any],
+        evaluated_members: EvaluatedMembers,
+        depth: int,
     ) -> None:
         for index in range(min(len(value), len(node.prefix_items))):
             self._check_child(node.prefix_items[index], value, index, depth)
-            evaluated.add(index)
+            evaluated_members.add(index)
         if node.other_items:
-            self._check_unevaluated(node.other_items, value, range(len(value)), evaluated, depth)
+            self._check_unevaluated(
+                node.other_items, value, range(len(value)), evaluated_members, depth
+            )
         if node.unique_items and len(
-            {self._equality_key_within_budget(item) for item in value}
+            {self._equality_key_within_budget(element) for element in value}
         ) < len(value):
             raise InvalidPayload("must not have the same item twice")
         if node.contains:
-            found = [n for n, item in enumerate(value) if self.accepts(node.contains, item, depth)]
-            lowest = node.bounds.get("minContains", 1)
-            highest = node.bounds.get("maxContains")
-            if len(found) < lowest or (highest is not None and len(found) > highest):
-                limit = f"at least {lowest}" if len(found) < lowest else f"at most {highest}"
-                raise InvalidPayload(f"must have {limit} items that match 'contains'")
+            matching_indexes = [
+                index
+                for index, element in enumerate(value)
+                if self.accepts(node.contains, element, depth)
+            ]
+            min_contains = node.bounds.get("minContains", 1)
+            max_contains = node.bounds.get("maxContains")
+            if len(matching_indexes) < min_contains or (
+                max_contains is not None and len(matching_indexes) > max_contains
+            ):
+                limit_text = (
+                    f"at least {min_contains}"
+                    if len(matching_indexes) < min_contains
+                    else f"at most {max_contains}"
+                )
+                raise InvalidPayload(f"must have {limit_text} items that match 'contains'")
             if node.contains_evaluates:
-                evaluated.update(found)
+                evaluated_members.update(matching_indexes)
 
     def _check_combinators(
-        self, node: JsonSchemaNode, value: Any, evaluated: EvaluatedMembers, depth: int
+        self, node: JsonSchemaNode, value: Any, evaluated_members: EvaluatedMembers, depth: int
     ) -> None:
         for child in node.all_of:
-            evaluated |= self.check(child, value, depth)
+            evaluated_members |= self.check(child, value, depth)
         for keyword, children in (("anyOf", node.any_of), ("oneOf", node.one_of)):
             results = [self._check_or_return_error(child, value, depth) for child in children]
             matches = [result for result in results if isinstance(result, set)]
@@ -192,31 +221,37 @@ class JsonValueValidator:
                 raise _most_helpful_error(keyword, children, results, json_type_of(value))
             if keyword == "oneOf" and len(matches) > 1:
                 raise InvalidPayload("matches more than one of the schemas in 'oneOf'")
-            evaluated.update(*matches)
+            evaluated_members.update(*matches)
         if node.negated and self.accepts(node.negated, value, depth):
             raise InvalidPayload("must not match the schema in 'not'")
         if node.condition:
-            test, then, otherwise = node.condition
-            result = self._check_or_return_error(test, value, depth)
+            if_schema, then_schema, else_schema = node.condition
+            result = self._check_or_return_error(if_schema, value, depth)
             if isinstance(result, set):
-                evaluated |= result | self.check(then, value, depth)
+                evaluated_members |= result | self.check(then_schema, value, depth)
             else:
-                evaluated |= self.check(otherwise, value, depth)
+                evaluated_members |= self.check(else_schema, value, depth)
 
 
 def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
     if kind in SIZE_KEYWORDS:
-        lowest, highest = (node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[kind])
-        if not lowest <= len(value) <= highest:
-            limit = f"at least {lowest}" if len(value) < lowest else f"at most {highest}"
+        minimum_size, maximum_size = (
+            node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[kind]
+        )
+        if not minimum_size <= len(value) <= maximum_size:
+            limit_text = (
+                f"at least {minimum_size}"
+                if len(value) < minimum_size
+                else f"at most {maximum_size}"
+            )
             raise InvalidPayload(
-                f"must have {limit} {_SIZE_UNIT_BY_KIND[kind]}, but it has {len(value)}"
+                f"must have {limit_text} {_SIZE_UNIT_BY_KIND[kind]}, but it has {len(value)}"
             )
     elif kind in ("integer", "number"):
-        for keyword, (holds, words) in _NUMBER_BOUNDS.items():
-            if keyword in node.bounds and not holds(value, bound := node.bounds[keyword]):
+        for keyword, (is_within_bound, comparison_text) in _NUMBER_BOUNDS.items():
+            if keyword in node.bounds and not is_within_bound(value, bound := node.bounds[keyword]):
                 raise InvalidPayload(
-                    f"must be {words} {short_repr(bound)}, but it is {short_repr(value)}"
+                    f"must be {comparison_text} {short_repr(bound)}, but it is {short_repr(value)}"
                 )
 
 
@@ -227,11 +262,11 @@ def _most_helpful_error(
 
     If exactly one branch allows the value's JSON type, that is the branch's own error.
     """
-    fitting: list[InvalidPayload] = [
+    same_type_errors: list[InvalidPayload] = [
         error for child, error in zip(children, errors, strict=True) if kind in child.kinds
     ]
-    if len(fitting) == 1:
-        return fitting[0]
+    if len(same_type_errors) == 1:
+        return same_type_errors[0]
     return InvalidPayload(f"matches none of the schemas in '{keyword}'")
 
 

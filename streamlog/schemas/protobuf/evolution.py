@@ -38,8 +38,10 @@ _STEPS_PER_FIELD: Final = 2
 def find_problems(reader: Any, writer: Any, comparison: CompatibilityCheckContext) -> list[str]:
     """Return the reasons why one file descriptor cannot read the data of another."""
     if reader.package != writer.package:
-        old, new = comparison.old_and_new(reader.package, writer.package)
-        change = f"The package is '{old}' in {comparison.earlier_name}, but now '{new}'."
+        old_package, new_package = comparison.old_and_new(reader.package, writer.package)
+        change = (
+            f"The package is '{old_package}' in {comparison.earlier_name}, but now '{new_package}'."
+        )
         return [f"{change} Keep the package, or use another subject."]
     return list(islice(_EvolutionChecker(comparison).compare_files(reader, writer), PROBLEMS_MAX))
 
@@ -80,39 +82,43 @@ class _EvolutionChecker:
                 )
 
     def _compare_messages(self, reader: Any, writer: Any) -> Iterator[str]:
-        fields = len(reader.fields) + len(writer.fields)
-        self._comparison.budget.spend(1 + _STEPS_PER_FIELD * fields)
-        read = reader.fields_by_number
-        written = writer.fields_by_number
+        field_count = len(reader.fields) + len(writer.fields)
+        self._comparison.budget.spend(1 + _STEPS_PER_FIELD * field_count)
+        reader_fields = reader.fields_by_number
+        writer_fields = writer.fields_by_number
         for field in reader.fields:
-            if field.number in written:
-                yield from self._compare_fields(field, written[field.number])
+            if field.number in writer_fields:
+                yield from self._compare_fields(field, writer_fields[field.number])
             elif is_required(field):
                 yield self._describe_required_field(field, is_new=self._comparison.is_backward)
         for field in writer.fields:
-            if is_required(field) and field.number not in read:
+            if is_required(field) and field.number not in reader_fields:
                 yield self._describe_required_field(field, is_new=not self._comparison.is_backward)
         for oneof in writer.oneofs:
-            lost = [field for field in oneof.fields if field.number not in read]
-            if lost and (len(lost) < len(oneof.fields) or oneof.name in reader.oneofs_by_name):
-                yield self._describe_lost_oneof_field(lost[0], oneof.name)
+            lost_fields = [field for field in oneof.fields if field.number not in reader_fields]
+            if lost_fields and (
+                len(lost_fields) < len(oneof.fields) or oneof.name in reader.oneofs_by_name
+            ):
+                yield self._describe_lost_oneof_field(lost_fields[0], oneof.name)
         for oneof in reader.oneofs:
-            yield from self._check_merged_into_oneof(oneof, written)
+            yield from self._check_merged_into_oneof(oneof, writer_fields)
         yield from self._compare_declared_messages(
             reader.nested_types_by_name, writer.nested_types_by_name
         )
 
     def _compare_fields(self, reader: Any, writer: Any) -> Iterator[str]:
-        old, new = self._comparison.old_and_new(reader, writer)
+        old_field, new_field = self._comparison.old_and_new(reader, writer)
         is_number = _compatible_type_family(reader) not in ("string", "message", "group")
         if not self._types_match(reader, writer) or (
             is_number and is_repeated(reader) != is_repeated(writer)
         ):
-            change = f"has the type {_format_type(old)} in {self._earlier_version_name}, but now {_format_type(new)}"
-            yield f"{_field_phrase(new)} {change}. {_NEW_NUMBER_ADVICE}"
+            change = f"has the type {_format_type(old_field)} in {self._earlier_version_name}, but now {_format_type(new_field)}"
+            yield f"{_field_phrase(new_field)} {change}. {_NEW_NUMBER_ADVICE}"
         elif is_required(reader) and not is_required(writer):
-            where = "the new schema" if self._comparison.is_backward else self._earlier_version_name
-            yield f"{_field_phrase(new)} is required only in {where}. {_NEW_NUMBER_ADVICE}"
+            version_name = (
+                "the new schema" if self._comparison.is_backward else self._earlier_version_name
+            )
+            yield f"{_field_phrase(new_field)} is required only in {version_name}. {_NEW_NUMBER_ADVICE}"
 
     def _types_match(self, reader: Any, writer: Any) -> bool:
         if _compatible_type_family(reader) != _compatible_type_family(writer) or is_map(
@@ -120,8 +126,8 @@ class _EvolutionChecker:
         ) != is_map(writer):
             return False
         if is_map(reader):
-            pairs = zip(reader.message_type.fields, writer.message_type.fields, strict=True)
-            return all(self._types_match(*pair) for pair in pairs)
+            field_pairs = zip(reader.message_type.fields, writer.message_type.fields, strict=True)
+            return all(self._types_match(*field_pair) for field_pair in field_pairs)
         if reader.message_type is None:
             return True
         if _name_without_package(reader.message_type) != _name_without_package(writer.message_type):
@@ -143,19 +149,21 @@ class _EvolutionChecker:
             "as not set. Add it outside the oneof, or use a BACKWARD compatibility level."
         )
 
-    def _check_merged_into_oneof(self, oneof: Any, written: Any) -> Iterator[str]:
+    def _check_merged_into_oneof(self, oneof: Any, writer_fields: Any) -> Iterator[str]:
         """Report fields that the writer can set together, but that share a oneof in the reader."""
-        origins = {}
+        fields_by_origin = {}
         for field in oneof.fields:
-            if field.number in written:
-                origin = written[field.number].containing_oneof
-                origins[origin.name if origin else field.number] = field
-        if len(origins) > 1:
-            first, second, *_ = origins.values()
-            where = "the new schema" if self._comparison.is_backward else self._earlier_version_name
+            if field.number in writer_fields:
+                writer_oneof = writer_fields[field.number].containing_oneof
+                fields_by_origin[writer_oneof.name if writer_oneof else field.number] = field
+        if len(fields_by_origin) > 1:
+            first_field, second_field, *_ = fields_by_origin.values()
+            version_name = (
+                "the new schema" if self._comparison.is_backward else self._earlier_version_name
+            )
             yield (
-                f"{_field_phrase(first)} and the field '{second.name}' share the oneof '{oneof.name}' "
-                f"only in {where}, which would lose one of them. Leave both where they were."
+                f"{_field_phrase(first_field)} and the field '{second_field.name}' share the oneof '{oneof.name}' "
+                f"only in {version_name}, which would lose one of them. Leave both where they were."
             )
 
 
@@ -173,8 +181,8 @@ def _field_phrase(field: Any) -> str:
 
 def _format_type(field: Any) -> str:
     if is_map(field):
-        return f"map<{', '.join(_format_type(part) for part in field.message_type.fields)}>"
-    named = field.message_type or field.enum_type
+        return f"map<{', '.join(_format_type(entry_field) for entry_field in field.message_type.fields)}>"
+    named_type = field.message_type or field.enum_type
     return "repeated " * is_repeated(field) + shorten(
-        named.full_name if named else field_kind(field)
+        named_type.full_name if named_type else field_kind(field)
     )

@@ -45,8 +45,8 @@ def parse_file(text: str) -> FileDescriptorProto:
 
 def camel_case(name: str) -> str:
     """Return the JSON name that a field has by default."""
-    first, *others = name.split("_")
-    return first + "".join(part[:1].upper() + part[1:] for part in others)
+    first_word, *later_words = name.split("_")
+    return first_word + "".join(word[:1].upper() + word[1:] for word in later_words)
 
 
 def map_entry_name(field_name: str) -> str:
@@ -170,8 +170,8 @@ class _Parser:
         entry = message.nested_type.add()
         entry.options.map_entry = True
         tokens.take()
-        for number, (name, before) in enumerate((("key", "<"), ("value", ",")), 1):
-            tokens.expect(before)
+        for number, (name, preceding_token) in enumerate((("key", "<"), ("value", ",")), 1):
+            tokens.expect(preceding_token)
             self._parse_field_type(
                 entry.field.add(name=name, number=number, label=LABELS["optional"])
             )
@@ -266,7 +266,7 @@ class _Parser:
                 for _ in self._each_body_statement(method):
                     raise tokens.unexpected_token_error("'option' or '}'")
 
-    def _parse_reserved(self, owner: Any, lowest: int, highest: int, *, end_offset: int) -> None:
+    def _parse_reserved(self, owner: Any, minimum: int, maximum: int, *, end_offset: int) -> None:
         """Parse a `reserved` statement, and add its names or number ranges to the descriptor `owner`.
 
         `end_offset` is 1 for a message, whose stored ranges have exclusive ends, and 0 for an enum.
@@ -278,25 +278,25 @@ class _Parser:
                     tokens.take_word() if tokens.kind == "word" else tokens.take_string()
                 )
             else:
-                start, last = self._parse_range(lowest, highest)
-                owner.reserved_range.add(start=start, end=last + end_offset)
+                first_number, last_number = self._parse_range(minimum, maximum)
+                owner.reserved_range.add(start=first_number, end=last_number + end_offset)
         tokens.expect(";")
 
     def _parse_extension_ranges(self, message: DescriptorProto) -> None:
         for _ in self._each_list_item():
-            start, last = self._parse_range(1, FIELD_NUMBER_MAX)
-            message.extension_range.add(start=start, end=last + 1)
+            first_number, last_number = self._parse_range(1, FIELD_NUMBER_MAX)
+            message.extension_range.add(start=first_number, end=last_number + 1)
         for _ in self._each_bracketed_item():
             # These options only guide the compiler, which leaves them out of generated code too.
             self._parse_option(DescriptorProto.ExtensionRange())
         self._tokens.expect(";")
 
-    def _parse_range(self, lowest: int, highest: int) -> tuple[int, int]:
-        start = self._tokens.take_integer(lowest, highest)
+    def _parse_range(self, minimum: int, maximum: int) -> tuple[int, int]:
+        first_number = self._tokens.take_integer(minimum, maximum)
         if not self._tokens.accept("to"):
-            return start, start
-        return start, highest if self._tokens.accept("max") else self._tokens.take_integer(
-            start, highest
+            return first_number, first_number
+        return first_number, maximum if self._tokens.accept("max") else self._tokens.take_integer(
+            first_number, maximum
         )
 
     def _each_list_item(self) -> Iterator[None]:
@@ -367,12 +367,14 @@ def _is_in_oneof(field: FieldDescriptorProto, index: int) -> bool:
 
 def _add_synthetic_oneofs(message: DescriptorProto) -> None:
     """Put each optional field of proto3 into a oneof of its own, as descriptors require."""
-    names = {item.name for item in message.field} | {item.name for item in message.oneof_decl}
+    used_names = {field.name for field in message.field} | {
+        oneof.name for oneof in message.oneof_decl
+    }
     for field in message.field:
         if field.proto3_optional:
             name = field.name if field.name.startswith("_") else f"_{field.name}"
-            while name in names:
+            while name in used_names:
                 name = f"X{name}"
-            names.add(name)
+            used_names.add(name)
             field.oneof_index = len(message.oneof_decl)
             message.oneof_decl.add(name=name)

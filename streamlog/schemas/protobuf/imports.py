@@ -68,19 +68,27 @@ def google_file(name: str) -> LinkedProtoFile | None:
     """Return one of Google's well-known files, or None for any other name."""
     if name not in _MODULE_BY_FILE_NAME:
         return None
-    serialized = importlib.import_module(_MODULE_BY_FILE_NAME[name]).DESCRIPTOR.serialized_pb
-    descriptor = FileDescriptorProto.FromString(serialized)
-    direct = {other: file for other in descriptor.dependency if (file := google_file(other))}
-    return LinkedProtoFile(descriptor, with_transitive_imports(direct))
+    serialized_descriptor = importlib.import_module(
+        _MODULE_BY_FILE_NAME[name]
+    ).DESCRIPTOR.serialized_pb
+    descriptor = FileDescriptorProto.FromString(serialized_descriptor)
+    direct_imports = {
+        import_name: file
+        for import_name in descriptor.dependency
+        if (file := google_file(import_name))
+    }
+    return LinkedProtoFile(descriptor, with_transitive_imports(direct_imports))
 
 
-def with_transitive_imports(direct: Mapping[str, LinkedProtoFile]) -> dict[str, LinkedProtoFile]:
+def with_transitive_imports(
+    direct_imports: Mapping[str, LinkedProtoFile],
+) -> dict[str, LinkedProtoFile]:
     """Return the files and everything that they import, each after its own imports."""
     files: dict[str, LinkedProtoFile] = {}
-    for direct_name, direct_file in direct.items():
+    for direct_name, direct_file in direct_imports.items():
         for name, file in (*direct_file.imports.items(), (direct_name, direct_file)):
-            known = files.setdefault(name, file)
-            if known is not file and known.descriptor != file.descriptor:
+            existing_file = files.setdefault(name, file)
+            if existing_file is not file and existing_file.descriptor != file.descriptor:
                 problem = (
                     f"two different versions of {short_repr(name)} are imported. Refer to only one"
                 )
@@ -94,7 +102,9 @@ def visible_imports(
     """Return the files whose declarations a .proto file may use: its imports and their public imports."""
     names = list(descriptor.dependency)
     for name in names:
-        imported = files[name].descriptor
-        public = (imported.dependency[index] for index in imported.public_dependency)
-        names += [other for other in public if other not in names]
+        imported_descriptor = files[name].descriptor
+        public_imports = (
+            imported_descriptor.dependency[index] for index in imported_descriptor.public_dependency
+        )
+        names += [import_name for import_name in public_imports if import_name not in names]
     return [files[name].descriptor for name in names]

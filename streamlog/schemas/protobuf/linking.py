@@ -37,26 +37,26 @@ _RESERVED_FIELD_NUMBERS: Final = range(19_000, 20_000)
 
 def iterate_declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
     """Yield the file and everything that it declares, each with its full name."""
-    pending: list[tuple[str, Any, int]] = [(file.package, file, 0)]
-    count = 0
-    while pending:
-        name, item, depth = pending.pop()
+    stack: list[tuple[str, Any, int]] = [(file.package, file, 0)]
+    declaration_count = 0
+    while stack:
+        name, declaration, depth = stack.pop()
         if len(name) > NAME_CHARACTERS_MAX:
             problem = f"the full name exceeds the limit of {NAME_CHARACTERS_MAX} characters"
             raise invalid_protobuf_error(short_repr(name), problem)
         if depth > NESTING_MAX + 2:  # A map's entry and its fields add two levels.
             problem = f"messages are nested deeper than the limit of {NESTING_MAX} levels"
             raise invalid_protobuf_error(short_repr(name), problem)
-        yield name, item
-        for attribute in _CHILD_ATTRIBUTES.get(type(item).__name__, ()):
-            count += len(getattr(item, attribute))
-            if count > DECLARATIONS_MAX:
+        yield name, declaration
+        for attribute in _CHILD_ATTRIBUTES.get(type(declaration).__name__, ()):
+            declaration_count += len(getattr(declaration, attribute))
+            if declaration_count > DECLARATIONS_MAX:
                 raise InvalidSchema(
                     f"The schema has more than the limit of {DECLARATIONS_MAX:,} messages, fields "
                     "and other declarations. Split it into schemas that refer to each other."
                 )
-            children = reversed(getattr(item, attribute))
-            pending += [(_join_name(name, child.name), child, depth + 1) for child in children]
+            children = reversed(getattr(declaration, attribute))
+            stack += [(_join_name(name, child.name), child, depth + 1) for child in children]
 
 
 class ProtoNameResolver:
@@ -67,10 +67,12 @@ class ProtoNameResolver:
         self._declarations: dict[str, Any] = {}
         for file in files:
             package = file.package
-            for name, item in iterate_declarations(file):
-                is_extension = isinstance(item, FieldDescriptorProto) and item.extendee
-                if is_extension or isinstance(item, DescriptorProto | EnumDescriptorProto):
-                    self._declarations[name] = item
+            for name, declaration in iterate_declarations(file):
+                is_extension = (
+                    isinstance(declaration, FieldDescriptorProto) and declaration.extendee
+                )
+                if is_extension or isinstance(declaration, DescriptorProto | EnumDescriptorProto):
+                    self._declarations[name] = declaration
             while package:
                 self._declarations.setdefault(package, file)
                 package = package.rpartition(".")[0]
@@ -81,69 +83,80 @@ class ProtoNameResolver:
         Return None unless the declaration is of one of the descriptor classes in `kinds`. The search
         goes outwards from `scope`, and stops at the first scope that declares the name's first part.
         """
-        first, dot, _ = name.partition(".")
-        while first and scope:
+        first_component, dot, _ = name.partition(".")
+        while first_component and scope:
             self._budget.spend(1 + len(scope) // 64)
-            found = self._declarations.get(f"{scope}.{first}")
-            if found is not None and (dot or isinstance(found, kinds)):
+            declaration = self._declarations.get(f"{scope}.{first_component}")
+            if declaration is not None and (dot or isinstance(declaration, kinds)):
                 break
             scope = scope.rpartition(".")[0]
-        full_name = _join_name(scope, name) if first else name[1:]
-        found = self._declarations.get(full_name)
-        return (full_name, found) if isinstance(found, kinds) else None
+        full_name = _join_name(scope, name) if first_component else name[1:]
+        declaration = self._declarations.get(full_name)
+        return (full_name, declaration) if isinstance(declaration, kinds) else None
 
     def resolve_type(self, name: str, referrer: str, *kinds: type) -> tuple[str, Any]:
         """Return the absolute name and the declaration of a type that a field or method names."""
-        found = self.find(name, referrer.rpartition(".")[0], kinds)
-        if found is None:
+        name_and_declaration = self.find(name, referrer.rpartition(".")[0], kinds)
+        if name_and_declaration is None:
             advice = "Declare it, or import its file and add a reference to that schema"
             raise invalid_protobuf_error(
                 f"'{referrer}'", f"the type {short_repr(name)} is unknown. {advice}"
             )
-        return f".{found[0]}", found[1]
+        return f".{name_and_declaration[0]}", name_and_declaration[1]
 
 
 def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
     """Replace the type names in a file descriptor by full names, and mark fields as enum or message."""
-    for name, item in iterate_declarations(file):
-        if isinstance(item, FieldDescriptorProto):
-            if item.type == item.TYPE_GROUP:
+    for name, declaration in iterate_declarations(file):
+        if isinstance(declaration, FieldDescriptorProto):
+            if declaration.type == declaration.TYPE_GROUP:
                 raise invalid_protobuf_error(f"'{name}'", GROUPS_UNSUPPORTED)
-            if item.type_name:
+            if declaration.type_name:
                 kinds = (DescriptorProto, EnumDescriptorProto)
-                item.type_name, target = names.resolve_type(item.type_name, name, *kinds)
+                declaration.type_name, target = names.resolve_type(
+                    declaration.type_name, name, *kinds
+                )
                 is_message = isinstance(target, DescriptorProto)
-                item.type = item.TYPE_MESSAGE if is_message else item.TYPE_ENUM
+                declaration.type = declaration.TYPE_MESSAGE if is_message else declaration.TYPE_ENUM
                 is_map = is_message and target.options.map_entry
-                if is_map and item.label != item.LABEL_REPEATED:
+                if is_map and declaration.label != declaration.LABEL_REPEATED:
                     raise invalid_protobuf_error(
                         f"'{name}'", "only a map field may have a map's entry as its type"
                     )
-            if item.extendee:
-                item.extendee, _ = names.resolve_type(item.extendee, name, DescriptorProto)
-        elif isinstance(item, MethodDescriptorProto):
-            item.input_type, _ = names.resolve_type(item.input_type, name, DescriptorProto)
-            item.output_type, _ = names.resolve_type(item.output_type, name, DescriptorProto)
+            if declaration.extendee:
+                declaration.extendee, _ = names.resolve_type(
+                    declaration.extendee, name, DescriptorProto
+                )
+        elif isinstance(declaration, MethodDescriptorProto):
+            declaration.input_type, _ = names.resolve_type(
+                declaration.input_type, name, DescriptorProto
+            )
+            declaration.output_type, _ = names.resolve_type(
+                declaration.output_type, name, DescriptorProto
+            )
 
 
 def check_numbers_names_and_maps(file: FileDescriptorProto) -> None:
     """Raise InvalidSchema if a .proto file has duplicate or reserved numbers or names, or a bad map."""
-    for name, item in iterate_declarations(file):
-        if isinstance(item, DescriptorProto):
-            ranges = [(span.start, span.end) for span in item.reserved_range]
-            ranges += [(span.start, span.end) for span in item.extension_range]
+    for name, declaration in iterate_declarations(file):
+        if isinstance(declaration, DescriptorProto):
+            ranges = [(span.start, span.end) for span in declaration.reserved_range]
+            ranges += [(span.start, span.end) for span in declaration.extension_range]
             _check_member_names_and_numbers(
-                name, item.field, ranges, item.reserved_name, aliases=False
+                name, declaration.field, ranges, declaration.reserved_name, aliases=False
             )
-            if item.options.map_entry:
-                _check_map_entry(name, item)
-        elif isinstance(item, EnumDescriptorProto):
-            ranges = [(span.start, span.end + 1) for span in item.reserved_range]
-            aliases = item.options.allow_alias
+            if declaration.options.map_entry:
+                _check_map_entry(name, declaration)
+        elif isinstance(declaration, EnumDescriptorProto):
+            ranges = [(span.start, span.end + 1) for span in declaration.reserved_range]
+            can_have_aliases = declaration.options.allow_alias
             _check_member_names_and_numbers(
-                name, item.value, ranges, item.reserved_name, aliases=aliases
+                name, declaration.value, ranges, declaration.reserved_name, aliases=can_have_aliases
             )
-        elif isinstance(item, FieldDescriptorProto) and item.number in _RESERVED_FIELD_NUMBERS:
+        elif (
+            isinstance(declaration, FieldDescriptorProto)
+            and declaration.number in _RESERVED_FIELD_NUMBERS
+        ):
             raise invalid_protobuf_error(
                 f"'{name}'", "Protobuf reserves 19000 to 19999. Use another number"
             )
@@ -157,19 +170,19 @@ def _check_member_names_and_numbers(
     *,
     aliases: bool,
 ) -> None:
-    reserved = set(reserved_names)
+    reserved_name_set = set(reserved_names)
     spans = [(start, end, "a reserved or extension range") for start, end in ranges]
     for member in members:
-        if member.name in reserved:
+        if member.name in reserved_name_set:
             raise invalid_protobuf_error(
                 f"'{owner}.{member.name}'", "the name is reserved. Use another name"
             )
         spans.append(
             (member.number, member.number + 1, "a value" if aliases else f"'{member.name}'")
         )
-    for (_, end, first), (start, _, second) in pairwise(sorted(spans)):
-        if start < end and not first == second == "a value":
-            problem = f"the number {start} belongs to both {first} and {second}. Use another number"
+    for (_, end, first_label), (start, _, second_label) in pairwise(sorted(spans)):
+        if start < end and not first_label == second_label == "a value":
+            problem = f"the number {start} belongs to both {first_label} and {second_label}. Use another number"
             raise invalid_protobuf_error(f"'{owner}'", problem)
 
 
@@ -193,10 +206,10 @@ def build_pool(file: FileDescriptorProto, imports: Mapping[str, LinkedProtoFile]
     """
     pool = DescriptorPool()
     try:
-        for name, imported in imports.items():
+        for name, imported_file in imports.items():
             # Of several values of a field, the last one counts, so this renames the file.
             new_name = FileDescriptorProto(name=name).SerializeToString()
-            pool.AddSerializedFile(imported.descriptor.SerializeToString() + new_name)
+            pool.AddSerializedFile(imported_file.descriptor.SerializeToString() + new_name)
         pool.AddSerializedFile(file.SerializeToString())
     except (TypeError, ValueError) as error:
         problem = str(error).removeprefix("Couldn't build proto file into descriptor pool: ")

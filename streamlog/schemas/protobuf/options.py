@@ -33,28 +33,36 @@ def interpret_options(
     Call it twice: without a `pool` for the standard options, which affect how the pool is built, and
     then with the pool for the custom options that it declares.
     """
-    for name, item in iterate_declarations(file):
-        written = list(item.options.uninterpreted_option)
-        if not written:
+    for name, declaration in iterate_declarations(file):
+        uninterpreted_options = list(declaration.options.uninterpreted_option)
+        if not uninterpreted_options:
             continue
-        interpreted = _empty_options_from_pool(item.options, pool) if pool else type(item.options)()
-        kept = []
+        interpreted_options = (
+            _empty_options_from_pool(declaration.options, pool)
+            if pool
+            else type(declaration.options)()
+        )
+        unknown_options = []
         try:
-            for option in written:
-                text = _to_text_format(option, name, names, interpreted, custom=pool is not None)
+            for option in uninterpreted_options:
+                text = _to_text_format(
+                    option, name, names, interpreted_options, custom=pool is not None
+                )
                 if text is None:
-                    kept.append(UninterpretedOption.FromString(option.SerializeToString()))
+                    unknown_options.append(
+                        UninterpretedOption.FromString(option.SerializeToString())
+                    )
                 else:
-                    text_format.Merge(text, interpreted, descriptor_pool=DescriptorPool())
-            serialized = interpreted.SerializeToString()
+                    text_format.Merge(text, interpreted_options, descriptor_pool=DescriptorPool())
+            serialized_options = interpreted_options.SerializeToString()
         except (text_format.Error, EncodeError, ValueError, TypeError) as error:
             problem = shorten(str(error).rpartition(" : ")[2].rstrip("."))
             raise invalid_protobuf_error(
                 f"'{name or 'the file'}'", f"an option is invalid ({problem})"
             ) from None
-        item.options.ClearField("uninterpreted_option")
-        item.options.MergeFromString(serialized)
-        item.options.uninterpreted_option.extend(kept)
+        declaration.options.ClearField("uninterpreted_option")
+        declaration.options.MergeFromString(serialized_options)
+        declaration.options.uninterpreted_option.extend(unknown_options)
 
 
 def _to_text_format(
@@ -72,10 +80,12 @@ def _to_text_format(
     path = []
     for part in option.name:
         if part.is_extension:
-            found = names.find(part.name_part, scope, (FieldDescriptorProto,)) if custom else None
-            if found is None:
+            name_and_declaration = (
+                names.find(part.name_part, scope, (FieldDescriptorProto,)) if custom else None
+            )
+            if name_and_declaration is None:
                 return None
-            path.append(f"[{found[0]}]")
+            path.append(f"[{name_and_declaration[0]}]")
         elif path or _is_standard_option(part.name_part, options):
             path.append(part.name_part)
         else:
@@ -95,20 +105,23 @@ def _empty_options_from_pool(options: Message, pool: DescriptorPool) -> Any:
         return type(options)()
 
 
-def format_options(item: Any, pool: DescriptorPool) -> list[str]:
+def format_options(declaration: Any, pool: DescriptorPool) -> list[str]:
     """Return a declaration's options, each as `name = value`."""
-    if not item.HasField("options"):
+    if not declaration.HasField("options"):
         return []
-    options = _empty_options_from_pool(item.options, pool)
+    options = _empty_options_from_pool(declaration.options, pool)
     try:
-        options.MergeFromString(item.options.SerializePartialToString())
+        options.MergeFromString(declaration.options.SerializePartialToString())
     except DecodeError:
         raise invalid_protobuf_error(
-            f"'{item.name}'", "the bytes of an option are damaged"
+            f"'{declaration.name}'", "the bytes of an option are damaged"
         ) from None
     texts = list(_format_interpreted_options(options))
-    for option in item.options.uninterpreted_option:
-        parts = (f"({n.name_part})" if n.is_extension else str(n.name_part) for n in option.name)
+    for option in declaration.options.uninterpreted_option:
+        parts = (
+            f"({part.name_part})" if part.is_extension else str(part.name_part)
+            for part in option.name
+        )
         texts.append(f"{'.'.join(parts)} = {_uninterpreted_value_text(option)}")
     return texts
 

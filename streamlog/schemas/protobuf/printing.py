@@ -53,9 +53,11 @@ class _Printer:
     def format_file(self) -> list[str]:
         file = self._file
         is_edition = file.syntax == "editions"
-        head = ['edition = "2023";' if is_edition else f'syntax = "{file.syntax or "proto2"}";']
+        header_lines = [
+            'edition = "2023";' if is_edition else f'syntax = "{file.syntax or "proto2"}";'
+        ]
         if file.package:
-            head.append(f"package {file.package};")
+            header_lines.append(f"package {file.package};")
         modifiers = dict.fromkeys(file.weak_dependency, "weak ")
         modifiers |= dict.fromkeys(file.public_dependency, "public ")
         imports = [
@@ -64,45 +66,55 @@ class _Printer:
         ]
         scope = f".{file.package}" if file.package else ""
         return _join_sections(
-            head,
+            header_lines,
             sorted(imports) if self._normalize else imports,
             self._format_options(file),
-            [line for item in file.message_type for line in self._format_message(item, scope)],
+            [
+                line
+                for message in file.message_type
+                for line in self._format_message(message, scope)
+            ],
             self._format_enums(file.enum_type),
             self._format_extensions(file.extension),
-            [line for item in file.service for line in self._format_service(item)],
+            [line for service in file.service for line in self._format_service(service)],
         )
 
     def _format_message(self, message: DescriptorProto, scope: str) -> list[str]:
         scope = f"{scope}.{message.name}"
-        maps = _entry_types_printed_as_maps(message, scope)
-        members: dict[int | None, list[str]] = {None: []}
+        map_entry_types = _entry_types_printed_as_maps(message, scope)
+        lines_by_oneof: dict[int | None, list[str]] = {None: []}
         for field in self._sort_if_normalizing(message.field, "number"):
-            in_oneof = field.HasField("oneof_index") and not field.proto3_optional
-            line = self._format_field(field, maps.get(field.type_name), in_oneof=in_oneof)
-            members.setdefault(field.oneof_index if in_oneof else None, []).append(line)
-        fields = members.pop(None)
-        oneofs = []
-        for index, lines in members.items():
+            is_in_oneof = field.HasField("oneof_index") and not field.proto3_optional
+            line = self._format_field(
+                field, map_entry_types.get(field.type_name), in_oneof=is_in_oneof
+            )
+            lines_by_oneof.setdefault(field.oneof_index if is_in_oneof else None, []).append(line)
+        field_lines = lines_by_oneof.pop(None)
+        oneof_lines = []
+        for index, lines in lines_by_oneof.items():
             oneof = message.oneof_decl[index or 0]
-            oneofs += _format_block(f"oneof {oneof.name}", self._format_options(oneof), lines)
-        nested = [
+            oneof_lines += _format_block(f"oneof {oneof.name}", self._format_options(oneof), lines)
+        nested_lines = [
             line
-            for item in message.nested_type
-            if f"{scope}.{item.name}" not in maps
-            for line in self._format_message(item, scope)
+            for nested_message in message.nested_type
+            if f"{scope}.{nested_message.name}" not in map_entry_types
+            for line in self._format_message(nested_message, scope)
         ]
-        ranges = self._format_reserved(message, FIELD_NUMBER_MAX, end_offset=1) + [
+        range_lines = self._format_reserved(message, FIELD_NUMBER_MAX, end_offset=1) + [
             f"extensions {_format_range(span.start, span.end - 1, FIELD_NUMBER_MAX)};"
             for span in self._sort_if_normalizing(message.extension_range, "start")
         ]
         # A map field declares its entry, which has to come after the other nested messages.
-        middle = (nested, fields, oneofs) if maps else (fields, oneofs, nested)
+        body_sections = (
+            (nested_lines, field_lines, oneof_lines)
+            if map_entry_types
+            else (field_lines, oneof_lines, nested_lines)
+        )
         return _format_block(
             f"message {message.name}",
             self._format_options(message),
-            ranges,
-            *middle,
+            range_lines,
+            *body_sections,
             self._format_enums(message.enum_type),
             self._format_extensions(message.extension),
         )
@@ -135,23 +147,23 @@ class _Printer:
         lines = []
         for enum in self._sort_if_normalizing(enums, "name"):
             # The first value is the default, so it keeps its place.
-            values = [
+            value_lines = [
                 f"{value.name} = {value.number}{_format_bracketed_options(format_options(value, self._pool))};"
                 for value in (*enum.value[:1], *self._sort_if_normalizing(enum.value[1:], "number"))
             ]
-            reserved = self._format_reserved(enum, ENUM_NUMBER_MAX, end_offset=0)
+            reserved_lines = self._format_reserved(enum, ENUM_NUMBER_MAX, end_offset=0)
             lines += _format_block(
-                f"enum {enum.name}", self._format_options(enum), reserved, values
+                f"enum {enum.name}", self._format_options(enum), reserved_lines, value_lines
             )
         return lines
 
     def _format_extensions(self, extensions: Iterable[FieldDescriptorProto]) -> list[str]:
-        ordered = self._sort_if_normalizing(
+        ordered_extensions = self._sort_if_normalizing(
             self._sort_if_normalizing(extensions, "number"), "extendee"
         )
         return [
             line
-            for extendee, fields in groupby(ordered, lambda field: field.extendee)
+            for extendee, fields in groupby(ordered_extensions, lambda field: field.extendee)
             for line in _format_block(
                 f"extend {extendee}", [self._format_field(field) for field in fields]
             )
@@ -167,25 +179,28 @@ class _Printer:
             lines += _format_block(head, options) if options else [f"{head};"]
         return _format_block(f"service {service.name}", self._format_options(service), lines)
 
-    def _format_reserved(self, owner: Any, highest: int, *, end_offset: int) -> list[str]:
+    def _format_reserved(self, owner: Any, maximum: int, *, end_offset: int) -> list[str]:
         names = [
             str(name) if self._file.syntax == "editions" else quote_literal(name)
             for name in owner.reserved_name
         ]
         spans = [
-            _format_range(span.start, span.end - end_offset, highest)
+            _format_range(span.start, span.end - end_offset, maximum)
             for span in self._sort_if_normalizing(owner.reserved_range, "start")
         ]
         return [
-            f"reserved {item};" for item in spans + (sorted(names) if self._normalize else names)
+            f"reserved {name_or_range};"
+            for name_or_range in spans + (sorted(names) if self._normalize else names)
         ]
 
-    def _format_options(self, item: Any) -> list[str]:
-        return [f"option {text};" for text in format_options(item, self._pool)]
+    def _format_options(self, declaration: Any) -> list[str]:
+        return [f"option {text};" for text in format_options(declaration, self._pool)]
 
-    def _sort_if_normalizing(self, items: Iterable[Any], key: str) -> list[Any]:
+    def _sort_if_normalizing(self, descriptors: Iterable[Any], key: str) -> list[Any]:
         return (
-            sorted(items, key=lambda item: getattr(item, key)) if self._normalize else list(items)
+            sorted(descriptors, key=lambda descriptor: getattr(descriptor, key))
+            if self._normalize
+            else list(descriptors)
         )
 
 
@@ -199,15 +214,19 @@ def _entry_types_printed_as_maps(
     entry types come last. Otherwise the result is empty, so the entry types are printed as ordinary
     messages, as Confluent's registry does.
     """
-    is_entry = [item.options.map_entry for item in message.nested_type]
-    if is_entry != sorted(is_entry):
+    map_entry_flags = [nested_message.options.map_entry for nested_message in message.nested_type]
+    if map_entry_flags != sorted(map_entry_flags):
         return {}
-    entries = {
-        f"{scope}.{item.name}": item for item in message.nested_type if item.options.map_entry
+    entry_types = {
+        f"{scope}.{nested_message.name}": nested_message
+        for nested_message in message.nested_type
+        if nested_message.options.map_entry
     }
-    users = [field for field in message.field if field.type_name in entries]
-    is_regular = all(entries[field.type_name].name == map_entry_name(field.name) for field in users)
-    return entries if is_regular and len(users) == len(entries) else {}
+    map_fields = [field for field in message.field if field.type_name in entry_types]
+    is_regular = all(
+        entry_types[field.type_name].name == map_entry_name(field.name) for field in map_fields
+    )
+    return entry_types if is_regular and len(map_fields) == len(entry_types) else {}
 
 
 def _type_name(field: FieldDescriptorProto) -> str:
@@ -225,8 +244,12 @@ def _format_default(field: FieldDescriptorProto) -> str:
     return repr(float(text)) if field.type == field.TYPE_DOUBLE else text
 
 
-def _format_range(start: int, last: int, highest: int) -> str:
-    return str(start) if start == last else f"{start} to {'max' if last == highest else last}"
+def _format_range(first_number: int, last_number: int, maximum: int) -> str:
+    return (
+        str(first_number)
+        if first_number == last_number
+        else f"{first_number} to {'max' if last_number == maximum else last_number}"
+    )
 
 
 def _format_bracketed_options(options: list[str]) -> str:

@@ -59,12 +59,12 @@ class ProtobufSchema(Schema):
 
     def _load_descriptor(self, descriptor: FileDescriptorProto) -> None:
         descriptor.name = _FILE_NAME
-        direct = {name: self._find_import(name) for name in descriptor.dependency}
-        if len(direct) < len(descriptor.dependency):
+        direct_imports = {name: self._find_import(name) for name in descriptor.dependency}
+        if len(direct_imports) < len(descriptor.dependency):
             raise invalid_protobuf_error(
                 "the imports", "a file is imported twice. Remove one import"
             )
-        self.file = LinkedProtoFile(descriptor, with_transitive_imports(direct))
+        self.file = LinkedProtoFile(descriptor, with_transitive_imports(direct_imports))
         try:
             self._pool = _link_descriptor(descriptor, self.file.imports)
         except LimitExceeded as error:
@@ -109,14 +109,16 @@ class ProtobufSchema(Schema):
 
     def decode_message(self, payload: bytes, kind: Any) -> Any:
         indexes, position = wire.read_message_indexes(payload)
-        written = self._message_class_for_indexes(tuple(indexes)).DESCRIPTOR
-        wanted = kind.DESCRIPTOR
-        if written.full_name != wanted.full_name:
-            raise InvalidPayload(f"is a {shorten(written.full_name)}, not a {wanted.full_name}")
+        payload_descriptor = self._message_class_for_indexes(tuple(indexes)).DESCRIPTOR
+        expected_descriptor = kind.DESCRIPTOR
+        if payload_descriptor.full_name != expected_descriptor.full_name:
+            raise InvalidPayload(
+                f"is a {shorten(payload_descriptor.full_name)}, not a {expected_descriptor.full_name}"
+            )
         try:
             message = kind.FromString(payload[position:])
         except DecodeError:
-            raise InvalidPayload(f"is not a valid {wanted.full_name}") from None
+            raise InvalidPayload(f"is not a valid {expected_descriptor.full_name}") from None
         _check_required_fields(message)
         return message
 
@@ -185,12 +187,10 @@ class ProtobufSchema(Schema):
         for part in local_name.split("."):
             names = [message.name for message in messages]
             if part not in names:
-                known = (
+                message_names_text = (
                     shorten(", ".join(_message_names(self.file.descriptor.message_type))) or "none"
                 )
-                problem = (
-                    f"needs the message {short_repr(name)}, but the schema's messages are: {known}"
-                )
+                problem = f"needs the message {short_repr(name)}, but the schema's messages are: {message_names_text}"
                 raise InvalidPayload(problem)
             indexes.append(names.index(part))
             messages = messages[indexes[-1]].nested_type
@@ -249,12 +249,12 @@ def _check_strings_are_utf8(message: Any) -> None:
     """
     for field, value in message.ListFields():
         if field.message_type or field.type == field.TYPE_STRING:
-            for item in value if is_repeated(field) else [value]:
+            for element in value if is_repeated(field) else [value]:
                 if field.message_type:
-                    _check_strings_are_utf8(item)
-                elif isinstance(item, bytes):
+                    _check_strings_are_utf8(element)
+                elif isinstance(element, bytes):
                     raise invalid_protobuf_error(
-                        f"the text {short_repr(item)}", "it is not valid UTF-8"
+                        f"the text {short_repr(element)}", "it is not valid UTF-8"
                     )
 
 

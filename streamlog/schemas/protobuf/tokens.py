@@ -29,9 +29,9 @@ _STRING_ESCAPES: Final = {code: f"\\{code:03o}" for code in (*range(32), 127)} |
 _BYTES_ESCAPES: Final = _STRING_ESCAPES | {code: f"\\{code:03o}" for code in range(128, 256)}
 
 
-def invalid_protobuf_error(where: str, problem: str) -> InvalidSchema:
+def invalid_protobuf_error(location: str, problem: str) -> InvalidSchema:
     """Return an InvalidSchema error that says where a Protobuf schema is wrong, and how."""
-    return InvalidSchema(f"The Protobuf schema is invalid at {shorten(where)}: {problem}.")
+    return InvalidSchema(f"The Protobuf schema is invalid at {shorten(location)}: {problem}.")
 
 
 class TokenCursor:
@@ -50,7 +50,7 @@ class TokenCursor:
 
     def take(self) -> str:
         """Return the current token, and move to the next one."""
-        taken = self.text
+        token = self.text
         match = _TOKEN.match(self._source, self._position)
         assert match and match.lastgroup  # noqa: PT018
         self.kind = match.lastgroup
@@ -60,7 +60,7 @@ class TokenCursor:
             if self.text in "\"'/":
                 raise self.error("a string or a comment starts here, but it does not end")
             raise self.error(f"the character {short_repr(self.text)} is not allowed here")
-        return taken
+        return token
 
     def peek(self) -> str:
         """Return the token after the current one."""
@@ -69,10 +69,10 @@ class TokenCursor:
 
     def accept(self, text: str) -> bool:
         """Consume the current token if it equals `text`, and return whether it did."""
-        found = self.text == text
-        if found:
+        is_match = self.text == text
+        if is_match:
             self.take()
-        return found
+        return is_match
 
     def expect(self, text: str) -> None:
         if not self.accept(text):
@@ -90,15 +90,15 @@ class TokenCursor:
             name = self._check_name_length(f"{name}.{self.take_word()}")
         return name
 
-    def take_integer(self, lowest: int, highest: int) -> int:
-        sign = -1 if lowest < 0 and self.accept("-") else 1
+    def take_integer(self, minimum: int, maximum: int) -> int:
+        sign = -1 if minimum < 0 and self.accept("-") else 1
         if _INTEGER.fullmatch(self.text):
             base = 16 if self.text[1:2] in ("x", "X") else 8 if self.text[0] == "0" else 10
             number = sign * int(self.text, base)
-            if lowest <= number <= highest:
+            if minimum <= number <= maximum:
                 self.take()
                 return number
-        raise self.unexpected_token_error(f"an integer between {lowest} and {highest}")
+        raise self.unexpected_token_error(f"an integer between {minimum} and {maximum}")
 
     def take_string_bytes(self) -> bytes:
         """Take one string literal, or several in a row, which count as one."""
@@ -119,9 +119,9 @@ class TokenCursor:
         except UnicodeDecodeError:
             raise self.error("the string before this place is not valid UTF-8") from None
 
-    def unexpected_token_error(self, expected: str) -> InvalidSchema:
-        found = "the end of the text" if self.kind == "end" else short_repr(self.text)
-        return self.error(f"expected {expected}, but found {found}")
+    def unexpected_token_error(self, expected_text: str) -> InvalidSchema:
+        actual_text = "the end of the text" if self.kind == "end" else short_repr(self.text)
+        return self.error(f"expected {expected_text}, but found {actual_text}")
 
     def error(self, problem: str) -> InvalidSchema:
         """Return an error at the current token."""

@@ -48,31 +48,35 @@ def message_to_value(message: Any, budget: StepBudget, *, native: bool) -> Any:
             return json_format.MessageToDict(message)
         except (json_format.Error, ValueError, OverflowError):
             pass  # The value is out of range, so its fields are shown as they are.
-    result: dict[str, Any] = {}
+    values_by_name: dict[str, Any] = {}
     for field in descriptor.fields:
         value = getattr(message, field.name)
         if is_map(field):
-            part = field.message_type.fields[1]
-            result[field.name] = {
+            value_field = field.message_type.fields[1]
+            values_by_name[field.name] = {
                 key if native else _map_key_text(key): _field_to_value(
-                    part, value[key], budget, native
+                    value_field, value[key], budget, native
                 )
                 for key in sorted(value)
             }
         elif is_repeated(field):
-            result[field.name] = [_field_to_value(field, item, budget, native) for item in value]
+            values_by_name[field.name] = [
+                _field_to_value(field, element, budget, native) for element in value
+            ]
         elif not field.has_presence or message.HasField(field.name):
-            result[field.name] = _field_to_value(field, value, budget, native)
-    return result
+            values_by_name[field.name] = _field_to_value(field, value, budget, native)
+    return values_by_name
 
 
-def _field_to_value(field: Any, value: Any, budget: StepBudget, native: bool) -> Any:
+def _field_to_value(
+    field: Any, value: Any, budget: StepBudget, should_use_python_types: bool
+) -> Any:
     if field.message_type:
-        return message_to_value(value, budget, native=native)
+        return message_to_value(value, budget, native=should_use_python_types)
     if field.enum_type:
-        known = field.enum_type.values_by_number.get(value)
-        return known.name if known else value
-    if native:
+        enum_value = field.enum_type.values_by_number.get(value)
+        return enum_value.name if enum_value else value
+    if should_use_python_types:
         return value
     return to_json_scalar(shortest_float32(value) if field_kind(field) == "float" else value)
 
@@ -95,10 +99,10 @@ def fill_message(
     ):
         _fill_well_known_type(message, value)
     elif isinstance(value, Mapping):
-        for name, item in value.items():
+        for name, field_value in value.items():
             field = _field_named(descriptor, name, budget)
             try:
-                _set_field(message, field, item, budget, depth, native)
+                _set_field(message, field, field_value, budget, depth, native)
             except InvalidPayload as error:
                 error.path.insert(0, field.name)
                 raise
@@ -143,24 +147,28 @@ def _field_named(descriptor: Any, name: Any, budget: StepBudget) -> Any:
 
 
 def _set_field(
-    message: Any, field: Any, value: Any, budget: StepBudget, depth: int, native: bool
+    message: Any, field: Any, value: Any, budget: StepBudget, depth: int, has_python_types: bool
 ) -> None:
     takes_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
     if value is None and not takes_null:
         return
-    if (oneof := field.containing_oneof) and (other := message.WhichOneof(oneof.name)):
-        raise InvalidPayload(f"is in a oneof with '{other}', so only one of them may be set")
+    if (oneof := field.containing_oneof) and (
+        conflicting_field_name := message.WhichOneof(oneof.name)
+    ):
+        raise InvalidPayload(
+            f"is in a oneof with '{conflicting_field_name}', so only one of them may be set"
+        )
     target = getattr(message, field.name)
     if is_repeated(field):
-        _set_collection(target, field, value, budget, depth, native)
+        _set_collection(target, field, value, budget, depth, has_python_types)
     elif field.message_type:
-        fill_message(target, value, budget, depth + 1, native=native)
+        fill_message(target, value, budget, depth + 1, native=has_python_types)
     else:
-        setattr(message, field.name, _convert_scalar(field, value, native))
+        setattr(message, field.name, _convert_scalar(field, value, has_python_types))
 
 
 def _set_collection(
-    target: Any, field: Any, value: Any, budget: StepBudget, depth: int, native: bool
+    target: Any, field: Any, value: Any, budget: StepBudget, depth: int, has_python_types: bool
 ) -> None:
     key_field, item_field = field.message_type.fields if is_map(field) else (None, field)
     if not isinstance(value, Mapping if key_field else list | tuple):
@@ -168,24 +176,24 @@ def _set_collection(
             f"must be {'an object' if key_field else 'a list'}, but it is {short_repr(value)}"
         )
     budget.spend(len(value))
-    for step, item in value.items() if isinstance(value, Mapping) else enumerate(value):
+    for step, element in value.items() if isinstance(value, Mapping) else enumerate(value):
         try:
             if key_field and item_field.message_type:
                 fill_message(
                     target[_convert_map_key(key_field, step)],
-                    item,
+                    element,
                     budget,
                     depth + 2,
-                    native=native,
+                    native=has_python_types,
                 )
             elif key_field:
                 target[_convert_map_key(key_field, step)] = _convert_scalar(
-                    item_field, item, native
+                    item_field, element, has_python_types
                 )
             elif item_field.message_type:
-                fill_message(target.add(), item, budget, depth + 1, native=native)
+                fill_message(target.add(), element, budget, depth + 1, native=has_python_types)
             else:
-                target.append(_convert_scalar(item_field, item, native))
+                target.append(_convert_scalar(item_field, element, has_python_types))
         except InvalidPayload as error:
             error.path.insert(0, str(step) if key_field else step)
             raise
@@ -200,40 +208,44 @@ def _convert_scalar(field: Any, value: Any, native: bool) -> Any:
     try:
         return _coerce_scalar(field, field_kind(field), value, native)
     except (ValueError, OverflowError):
-        expected = f"a valid {field_kind(field)}"
+        expected_description = f"a valid {field_kind(field)}"
         if field.enum_type:
-            names = ", ".join(item.name for item in field.enum_type.values)
-            expected = f"one of the values {shorten(names)}"
+            names = ", ".join(enum_value.name for enum_value in field.enum_type.values)
+            expected_description = f"one of the values {shorten(names)}"
         elif field_kind(field) == "bytes":
-            expected = "bytes" if native else "bytes, or their base64 text"
-        raise InvalidPayload(f"must be {expected}, but it is {short_repr(value)}") from None
+            expected_description = "bytes" if native else "bytes, or their base64 text"
+        raise InvalidPayload(
+            f"must be {expected_description}, but it is {short_repr(value)}"
+        ) from None
 
 
-def _coerce_scalar(field: Any, name: str, value: Any, native: bool) -> Any:
-    """Convert a value to the field's scalar type `name`, or raise ValueError or OverflowError."""
-    if name == "bool" or isinstance(value, bool):
-        if name == "bool" and isinstance(value, bool):
+def _coerce_scalar(field: Any, type_name: str, value: Any, has_python_types: bool) -> Any:
+    """Convert a value to the field's scalar type `type_name`, or raise ValueError or OverflowError."""
+    if type_name == "bool" or isinstance(value, bool):
+        if type_name == "bool" and isinstance(value, bool):
             return value
-    elif name == "string":
+    elif type_name == "string":
         if isinstance(value, str):
             return value.encode().decode()
-    elif name == "bytes":
-        if isinstance(value, bytes | bytearray) or (isinstance(value, str) and not native):
+    elif type_name == "bytes":
+        if isinstance(value, bytes | bytearray) or (
+            isinstance(value, str) and not has_python_types
+        ):
             return from_base64(value) if isinstance(value, str) else bytes(value)
-    elif name in ("float", "double"):
+    elif type_name in ("float", "double"):
         if isinstance(value, int | float) or (
             isinstance(value, str) and value in NON_FINITE_FLOAT_NAMES
         ):
             number = float(value)
-            if name == "double" or not _FLOAT32_MAX < abs(number) < float("inf"):
+            if type_name == "double" or not _FLOAT32_MAX < abs(number) < float("inf"):
                 return number
-    elif name == "enum" and isinstance(value, str):
+    elif type_name == "enum" and isinstance(value, str):
         if value.isascii() and value in field.enum_type.values_by_name:
             return field.enum_type.values_by_name[value].number
     elif isinstance(value, int | str):
-        bound = 1 << (64 if name.endswith("64") else 32)
-        lowest = 0 if name.startswith(("u", "fixed")) else -bound // 2
-        if lowest <= (integer := int(value)) < lowest + bound:
+        value_count = 1 << (64 if type_name.endswith("64") else 32)
+        minimum = 0 if type_name.startswith(("u", "fixed")) else -value_count // 2
+        if minimum <= (integer := int(value)) < minimum + value_count:
             enum = field.enum_type
             if not enum or not enum.is_closed or integer in enum.values_by_number:
                 return integer

@@ -82,64 +82,66 @@ class _WireChecker:
 
         If `group` is the field number of a proto2 group, stop at that group's end tag instead.
         """
-        known = message.fields_by_number if message else {}
+        fields_by_number = message.fields_by_number if message else {}
         try:
-            self._budget.spend(len(known) // _FIELDS_PER_STEP if depth else 0, depth)
+            self._budget.spend(len(fields_by_number) // _FIELDS_PER_STEP if depth else 0, depth)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
         while position < end:
             tag, position = _read_varint(self._payload, position, end)
-            number = tag >> 3
+            field_number = tag >> 3
             wire_type = tag & 7
-            if group and (number, wire_type) == (group, _GROUP_END):
+            if group and (field_number, wire_type) == (group, _GROUP_END):
                 return position
-            if not 0 < number <= FIELD_NUMBER_MAX or wire_type in (_GROUP_END, 6, 7):
+            if not 0 < field_number <= FIELD_NUMBER_MAX or wire_type in (_GROUP_END, 6, 7):
                 raise InvalidPayload(f"has the invalid tag {tag}")
-            field = known.get(number)
+            field = fields_by_number.get(field_number)
             if field is None and message and message.extension_ranges:
-                field = _find_extension(message, number)
+                field = _find_extension(message, field_number)
             try:
-                position = self._check_value(field, number, wire_type, position, end, depth)
+                position = self._check_value(field, field_number, wire_type, position, end, depth)
             except InvalidPayload as error:
-                error.path.insert(0, field.name if field else f"number {number}")
+                error.path.insert(0, field.name if field else f"number {field_number}")
                 raise
         if group:
             raise InvalidPayload(_TRUNCATED_PROBLEM)
         return position
 
     def _check_value(
-        self, field: Any, number: int, wire_type: int, position: int, end: int, depth: int
+        self, field: Any, field_number: int, wire_type: int, position: int, end: int, depth: int
     ) -> int:
-        name = field_kind(field) if field else ""
-        expected = _WIRE_TYPES.get(name, _VARINT) if field else wire_type
-        is_packed = wire_type == _SIZED and expected not in (_SIZED, _GROUP_START)
-        if wire_type != expected and not (is_packed and is_repeated(field)):
+        type_name = field_kind(field) if field else ""
+        expected_wire_type = _WIRE_TYPES.get(type_name, _VARINT) if field else wire_type
+        is_packed = wire_type == _SIZED and expected_wire_type not in (_SIZED, _GROUP_START)
+        if wire_type != expected_wire_type and not (is_packed and is_repeated(field)):
             raise InvalidPayload(
-                f"has the wire type {wire_type}, which does not fit its {name} type"
+                f"has the wire type {wire_type}, which does not fit its {type_name} type"
             )
         if wire_type == _VARINT:
             return _read_varint(self._payload, position, end)[1]
         if wire_type == _GROUP_START:
-            return self.check_fields(field and field.message_type, position, end, depth + 1, number)
-        size = _BYTES_BY_WIRE_TYPE.get(wire_type)
-        if size is None:
-            size, position = _read_varint(self._payload, position, end)
-        stop = position + size
-        if stop > end:
+            return self.check_fields(
+                field and field.message_type, position, end, depth + 1, field_number
+            )
+        size_bytes = _BYTES_BY_WIRE_TYPE.get(wire_type)
+        if size_bytes is None:
+            size_bytes, position = _read_varint(self._payload, position, end)
+        value_end = position + size_bytes
+        if value_end > end:
             raise InvalidPayload(_TRUNCATED_PROBLEM)
-        if name == "message":
-            self.check_fields(field.message_type, position, stop, depth + 1)
-        elif name == "string":
+        if type_name == "message":
+            self.check_fields(field.message_type, position, value_end, depth + 1)
+        elif type_name == "string":
             try:
-                self._payload[position:stop].decode()
+                self._payload[position:value_end].decode()
             except UnicodeDecodeError:
                 raise InvalidPayload("is not valid UTF-8") from None
-        elif is_packed and expected == _VARINT:
-            while position < stop:
-                _, position = _read_varint(self._payload, position, stop)
-        elif is_packed and size % _BYTES_BY_WIRE_TYPE[expected]:
+        elif is_packed and expected_wire_type == _VARINT:
+            while position < value_end:
+                _, position = _read_varint(self._payload, position, value_end)
+        elif is_packed and size_bytes % _BYTES_BY_WIRE_TYPE[expected_wire_type]:
             raise InvalidPayload(_TRUNCATED_PROBLEM)
-        return stop
+        return value_end
 
 
 def _find_extension(message: Any, number: int) -> Any:

@@ -104,11 +104,11 @@ async def drop_unneeded_history_files(records: StoredRecords, order: CleaningOrd
     """
     records.check_history_reaches_log()
     history = records.history
-    first = max(order.start, records.local_files_dropped_below, records.remote_end)
-    if history.files and history.files[0].info.end <= first:
-        kept = [file for file in history.files if file.info.end > first]
+    first_needed_offset = max(order.start, records.local_files_dropped_below, records.remote_end)
+    if history.files and history.files[0].info.end <= first_needed_offset:
+        retained_files = [file for file in history.files if file.info.end > first_needed_offset]
         start = max(order.start, history.manifest.start)
-        await history.commit(replace(history.manifest, start=start), kept)
+        await history.commit(replace(history.manifest, start=start), retained_files)
     await history.remove_unlisted_files()
     if not history.closed and not any(file.directory.is_damaged for file in history.files):
         damage = records.segments.directory.resources.damage
@@ -162,21 +162,26 @@ class CleaningPass:
         order = self._order
         offset_at = records.creation.offset_at
         erasures = tuple(
-            (offset_at(each.position), each.erasure)
-            for each in records.orders
-            if each.erasure and history.manifest.end < each.position <= order.position
+            (offset_at(erasure_order.position), erasure_order.erasure)
+            for erasure_order in records.orders
+            if erasure_order.erasure
+            and history.manifest.end < erasure_order.position <= order.position
         )
-        keys, mapped = await self._build_key_map()
+        key_map, key_map_end = await self._build_key_map()
         end = order.rewrite_below
-        if mapped < order.compact_below:
-            end = records.creation.first_position(mapped)
-        rules = Rules(self._start, keys, min(order.tombstones_below, mapped), erasures)
-        for group in self._group_files_to_merge(await self._list_source_files(offset_at(end))):
-            if not await self._may_skip_rewrite(group, rules, mapped):
-                await self._replace_sources(group, await self._rewrite_sources(group, rules))
+        if key_map_end < order.compact_below:
+            end = records.creation.first_position(key_map_end)
+        rules = Rules(self._start, key_map, min(order.tombstones_below, key_map_end), erasures)
+        for source_files in self._group_files_to_merge(
+            await self._list_source_files(offset_at(end))
+        ):
+            if not await self._may_skip_rewrite(source_files, rules, key_map_end):
+                await self._replace_sources(
+                    source_files, await self._rewrite_sources(source_files, rules)
+                )
         end = max(end, history.manifest.end)
         manifest = replace(
-            history.manifest, start=self._deleted_below, end=end, compacted_below=mapped
+            history.manifest, start=self._deleted_below, end=end, compacted_below=key_map_end
         )
         await history.commit(manifest, self._retained_files)
 
@@ -222,8 +227,8 @@ class CleaningPass:
 
     @property
     def _target_file_bytes(self) -> int:
-        wanted = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
-        return min(wanted, FILE_BYTES_MAX)
+        target_bytes = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
+        return min(target_bytes, FILE_BYTES_MAX)
 
     def _group_files_to_merge(self, sources: Sequence[_SourceFile]) -> Iterator[list[_SourceFile]]:
         """Yield lists of adjacent source files. Each list is to be merged into one file."""
@@ -247,25 +252,25 @@ class CleaningPass:
             yield group
 
     async def _may_skip_rewrite(
-        self, group: Sequence[_SourceFile], rules: Rules, mapped: Offset
+        self, source_files: Sequence[_SourceFile], rules: Rules, key_map_end: Offset
     ) -> bool:
         """Return whether cleaning would leave these files as they are.
 
         That is true only for a single history file from which no record would be removed.
         """
-        offset, end, *_, file = group[0]
-        if len(group) > 1 or file is None:
+        offset, end, *_, file = source_files[0]
+        if len(source_files) > 1 or file is None:
             return False
-        tombstone = file.info.first_tombstone
-        if tombstone is not None and tombstone < rules.tombstones_below:
+        tombstone_offset = file.info.first_tombstone
+        if tombstone_offset is not None and tombstone_offset < rules.tombstones_below:
             return False
-        if not rules.erasures and (rules.keys is None or offset >= mapped):
+        if not rules.erasures and (rules.keys is None or offset >= key_map_end):
             return True
-        reached: Offset | None = offset
-        while reached is not None and reached < end:
-            frames = await self._read_frames(reached, end)
-            reached = await self._worker.run(partial(rules.end_if_all_kept, frames))
-        return reached is not None
+        checked_end: Offset | None = offset
+        while checked_end is not None and checked_end < end:
+            frames = await self._read_frames(checked_end, end)
+            checked_end = await self._worker.run(partial(rules.end_if_all_kept, frames))
+        return checked_end is not None
 
     async def _rewrite_sources(
         self, group: Sequence[_SourceFile], rules: Rules
@@ -294,17 +299,17 @@ class CleaningPass:
         return files
 
     async def _replace_sources(
-        self, group: Sequence[_SourceFile], new: Sequence[HistoryFile]
+        self, source_files: Sequence[_SourceFile], new_files: Sequence[HistoryFile]
     ) -> None:
         """Commit a manifest that lists the new files, and remove the files that they replace."""
         history = self._history
-        base = group[0].base
-        end = group[-1].end
-        before = [file for file in self._retained_files if file.info.end <= base]
-        after = [file for file in history.files if file.info.base >= end]
+        base = source_files[0].base
+        end = source_files[-1].end
+        earlier_files = [file for file in self._retained_files if file.info.end <= base]
+        later_files = [file for file in history.files if file.info.base >= end]
         position = max(history.manifest.end, self._records.creation.first_position(end))
         manifest = replace(history.manifest, start=self._deleted_below, end=position)
-        await history.commit(manifest, [*before, *new, *after])
+        await history.commit(manifest, [*earlier_files, *new_files, *later_files])
         await history.remove_unlisted_files()
 
     async def _read_frames(self, offset: Offset, end: Offset) -> bytes:

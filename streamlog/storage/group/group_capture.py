@@ -83,16 +83,16 @@ class GroupStateCapturer:
 
         Raises StorageFailed.
         """
-        while (captured := await self._files.run_exclusively(self._sync_segment_files)) is None:
+        while (sync_result := await self._files.run_exclusively(self._sync_segment_files)) is None:
             pass
         await self._queue.wait_until_durable(self._queue.last_write_index)
-        durable, write = captured
+        durable_end, write = sync_result
         state = write.state
         write.state = None
         assert state is not None
         lsn = max(write.lsn, self._base_lsn)
-        end = durable.end.end if durable is not None else Position(0)
-        message = self._build_checkpoint_message(state, durable, lsn)
+        end = durable_end.end.end if durable_end is not None else Position(0)
+        message = self._build_checkpoint_message(state, durable_end, lsn)
         return CapturedGroupState(lsn, end, message.SerializeToString(deterministic=True))
 
     async def _sync_segment_files(self) -> tuple[SegmentCheckpoint | None, GroupWrite] | None:
@@ -100,25 +100,29 @@ class GroupStateCapturer:
 
         Return None if the log was truncated during the fsync.
         """
-        first = self._last_write
-        if first.lsn:
+        first_write = self._last_write
+        if first_write.lsn:
             # Copy the write, so that a later capture does not find this state on it.
-            first = GroupWrite(None, (), lsn=first.lsn)
-        first.state = self._current_state()
-        self._writes_during_capture = history = [first]
+            first_write = GroupWrite(None, (), lsn=first_write.lsn)
+        first_write.state = self._current_state()
+        self._writes_during_capture = writes = [first_write]
         segments = self._files.segments
-        truncations = self._truncation_count
-        durable = await segments.checkpoint() if segments is not None else None
+        truncations_before = self._truncation_count
+        durable_end = await segments.checkpoint() if segments is not None else None
         self._writes_during_capture = None
-        if self._truncation_count != truncations:
+        if self._truncation_count != truncations_before:
             return None
-        if durable is None:
-            return None, first
-        found = [w for w in history if w.state is not None and w.state.end == durable.end]
-        invariant(found, "a checkpoint ends where some write ended", end=durable.end)
-        assert found[0].state is not None
-        self._start.on_checkpoint_prepared(found[0].state.start.end, durable.end.end)
-        return durable, found[0]
+        if durable_end is None:
+            return None, first_write
+        matching_writes = [
+            write
+            for write in writes
+            if write.state is not None and write.state.end == durable_end.end
+        ]
+        invariant(matching_writes, "a checkpoint ends where some write ended", end=durable_end.end)
+        assert matching_writes[0].state is not None
+        self._start.on_checkpoint_prepared(matching_writes[0].state.start.end, durable_end.end.end)
+        return durable_end, matching_writes[0]
 
     def _build_checkpoint_message(
         self, state: RaftGroupState, durable: SegmentCheckpoint | None, lsn: int

@@ -137,9 +137,9 @@ class SegmentFileWorker:
     def on_appended(self) -> None:
         """Report the log's unwritten bytes to the store, and start writing them if there are enough."""
         assert self.segments is not None
-        pending = self.segments.tail.pending_bytes
-        self._host.set_unwritten_bytes(self._group_id, pending)
-        if pending >= self._write_threshold_bytes:
+        pending_bytes = self.segments.tail.pending_bytes
+        self._host.set_unwritten_bytes(self._group_id, pending_bytes)
+        if pending_bytes >= self._write_threshold_bytes:
             self.start_work_if_needed()
 
     def write_soon(self) -> None:
@@ -178,19 +178,19 @@ class SegmentFileWorker:
         """
         if self._failure is not None:
             raise self._failure
-        done: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
-        self._jobs.append(_QueuedJob(job, before_cut, done))
+        result_future: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
+        self._jobs.append(_QueuedJob(job, before_cut, result_future))
         self._wake_repair_job_waiter()
         self.start_work_if_needed()
-        return await done
+        return await result_future
 
     def fail(self, error: StorageFailed) -> None:
         """Fail all queued jobs, and start no further work."""
         self._failure = error
         while self._jobs:
-            done = self._jobs.pop(0).done
-            if not done.done():
-                done.set_exception(error)
+            result_future = self._jobs.pop(0).done
+            if not result_future.done():
+                result_future.set_exception(error)
         self._wake_repair_job_waiter()
 
     def _has_work(self) -> bool:
@@ -200,8 +200,10 @@ class SegmentFileWorker:
             return True
         if self.segments is None:
             return False
-        pending = self.segments.pending_bytes
-        if pending >= self._write_threshold_bytes or (self._is_write_requested and pending > 0):
+        pending_bytes = self.segments.pending_bytes
+        if pending_bytes >= self._write_threshold_bytes or (
+            self._is_write_requested and pending_bytes > 0
+        ):
             return True
         return self.segments.needs_cut
 
@@ -219,15 +221,15 @@ class SegmentFileWorker:
         if segments is not None and segments.needs_cut:
             await self._truncate_or_repair_files(segments)
             return
-        covered = self._queue.direct_appends()
-        if covered:
+        direct_writes = self._queue.direct_appends()
+        if direct_writes:
             assert segments is not None
             await segments.write_and_sync()
             if self._failure is None:
-                for write in covered:
+                for write in direct_writes:
                     if write.direct is not None:
                         self._host.count_direct_append(write.direct.place.length)
-                self._queue.on_direct_appends_synced(covered)
+                self._queue.on_direct_appends_synced(direct_writes)
                 self._host.set_unwritten_bytes(self._group_id, segments.pending_bytes)
             return
         if self._jobs:
@@ -249,11 +251,11 @@ class SegmentFileWorker:
             now_s = asyncio.get_running_loop().time()
             if self._truncate_failing_since_s is None:
                 self._truncate_failing_since_s = now_s
-            waiting = await self._wait_for_repair_job(
+            repair_job = await self._wait_for_repair_job(
                 self._truncate_failing_since_s + REPAIR_TIMEOUT_S
             )
-            if waiting is not None:
-                await self._run_job(waiting)
+            if repair_job is not None:
+                await self._run_job(repair_job)
             elif self._failure is None:
                 raise
         else:
@@ -266,9 +268,7 @@ class SegmentFileWorker:
         """
         while self._failure is None:
             allowed_jobs = (
-                []
-                if self._pending_truncations
-                else [each for each in self._jobs if each.before_cut]
+                [] if self._pending_truncations else [job for job in self._jobs if job.before_cut]
             )
             if allowed_jobs:
                 self._jobs.remove(allowed_jobs[0])
@@ -287,9 +287,9 @@ class SegmentFileWorker:
         if self._job_arrived is not None and not self._job_arrived.done():
             self._job_arrived.set_result(None)
 
-    async def _run_job(self, waiting: _QueuedJob) -> None:
-        job = waiting.job
-        done = waiting.done
+    async def _run_job(self, queued_job: _QueuedJob) -> None:
+        job = queued_job.job
+        result_future = queued_job.done
         try:
             result = await job()
         except (OSError, StorageFailed) as error:
@@ -298,12 +298,12 @@ class SegmentFileWorker:
                 if isinstance(error, StorageFailed)
                 else StorageFailed(f"file work of group {self._group_id}", str(error))
             )
-            if not done.done():
-                done.set_exception(failure)
+            if not result_future.done():
+                result_future.set_exception(failure)
             self._host.fail(failure)
         except Exception as error:  # The job's caller receives the error.
-            if not done.done():
-                done.set_exception(error)
+            if not result_future.done():
+                result_future.set_exception(error)
         else:
-            if not done.done():
-                done.set_result(result)
+            if not result_future.done():
+                result_future.set_result(result)

@@ -282,10 +282,10 @@ class GroupLog:
     ) -> None:
         for entry in entries:
             if entry.control:
-                *earlier, last = split_at_segment_starts(frames, entries)
-                for run in earlier:
-                    self._append_to_one_segment(None, frames[run], entries[run])
-                self._append_to_one_segment(write, frames[last], entries[last])
+                *earlier_slices, last_slice = split_at_segment_starts(frames, entries)
+                for segment_slice in earlier_slices:
+                    self._append_to_one_segment(None, frames[segment_slice], entries[segment_slice])
+                self._append_to_one_segment(write, frames[last_slice], entries[last_slice])
                 self._notify_cleaner()
                 return
         self._append_to_one_segment(write, frames, entries)
@@ -295,33 +295,39 @@ class GroupLog:
     ) -> None:
         """Append entries that all go to one segment, and queue the write that makes them durable."""
         segments = self.segment_log
-        begin = segments.end
-        if not entries or entries[0].base != begin.end:
-            raise_violation("an append connects to the end", first=entries[:1], end=begin.end)
-        place = segments.append(frames, entries)
-        size = place.length
-        self._host.count_appended_bytes(size)
+        previous_end = segments.end
+        if not entries or entries[0].base != previous_end.end:
+            raise_violation(
+                "an append connects to the end", first=entries[:1], end=previous_end.end
+            )
+        location = segments.append(frames, entries)
+        size_bytes = location.length
+        self._host.count_appended_bytes(size_bytes)
         for entry in entries:
             if entry.membership is not None:
                 self._memberships = (*self._memberships, (entry.base, entry.membership))
             if entry.log_start is not None:
                 self._log_starts = (*self._log_starts, (entry.base, entry.log_start))
         group_id = self._creation.group_id
-        purge = None
+        request_purge = None
         if (
             self.orders
-            and self.orders[-1].position >= begin.end
-            and self._has_erasure_from(begin.end)
+            and self.orders[-1].position >= previous_end.end
+            and self._has_erasure_from(previous_end.end)
         ):
             # Once the order is durable, so are the journal frames of all records that it erases.
-            purge = partial(self._host.request_journal_purge, self._creation.topic_id)
-        if size >= self._direct_append_bytes_min:
-            direct = DirectAppend(frames, entries, begin, place)
-            self._submit_write(GroupWrite(write, (), direct=direct, on_durable=purge))
+            request_purge = partial(self._host.request_journal_purge, self._creation.topic_id)
+        if size_bytes >= self._direct_append_bytes_min:
+            direct_append = DirectAppend(frames, entries, previous_end, location)
+            self._submit_write(
+                GroupWrite(write, (), direct=direct_append, on_durable=request_purge)
+            )
             self._file_worker.start_work_if_needed()
         else:
-            pending = build_append_frames(group_id, frames, entries, begin, self._frame_bytes_max)
-            self._submit_write(GroupWrite(write, pending, on_durable=purge))
+            journal_frames = build_append_frames(
+                group_id, frames, entries, previous_end, self._frame_bytes_max
+            )
+            self._submit_write(GroupWrite(write, journal_frames, on_durable=request_purge))
         self._file_worker.on_appended()
 
     def _has_erasure_from(self, position: Position) -> bool:
@@ -368,14 +374,14 @@ class GroupLog:
         if self._segments is not None and start > self._start.requested_start.end:
             self._request_log_start(start)
 
-    async def save_snapshot(self, through: LogPosition, data: bytes) -> None:
+    async def save_snapshot(self, snapshot_end: LogPosition, data: bytes) -> None:
         segments = self.segment_log
-        await self._snapshot.save(self._generation, through, data)
+        await self._snapshot.save(self._generation, snapshot_end, data)
         if self._segments is not segments:
             return  # An install replaced the log meanwhile, with a newer snapshot.
         self._snapshot.on_replaced()
         bases = [segment.base for segment in segments.segments]
-        start = Position(max((base for base in bases if base <= through.end), default=0))
+        start = Position(max((base for base in bases if base <= snapshot_end.end), default=0))
         if start > self._start.requested_start.end:
             self._request_log_start(start)
             await self._host.checkpoint_now()
@@ -390,7 +396,7 @@ class GroupLog:
             segments = self._segments
             start = self._start.requested_start.end
             try:
-                loaded = await self._snapshot.load(self._generation, start)
+                snapshot = await self._snapshot.load(self._generation, start)
             except LogCorrupt as error:
                 if self._segments is segments:
                     if segments is not None:
@@ -398,7 +404,7 @@ class GroupLog:
                     raise
             else:
                 if self._segments is segments:
-                    return loaded
+                    return snapshot
             # An install replaced the log and its snapshot meanwhile. Read the new snapshot.
 
     async def begin_install(
@@ -410,7 +416,7 @@ class GroupLog:
         history: bytes = b"",
     ) -> LogInstaller:
         self._refuse_install_if_lost()
-        empty = self._incoming_history = self._new_history(self._generation + 1)
+        empty_history = self._incoming_history = self._new_history(self._generation + 1)
         return await begin_install(
             self._host.segment_logs,
             self._creation,
@@ -419,7 +425,7 @@ class GroupLog:
             membership=membership,
             log_state=log_state,
             snapshot=snapshot,
-            incoming=IncomingHistory(empty, history),
+            incoming=IncomingHistory(empty_history, history),
             take_over=self._switch_to_installed_log,
         )
 
@@ -458,15 +464,15 @@ class GroupLog:
         if segment is None or self._segments is not segments:
             damage.clear_damage(group_id, start, repaired=False)
             return False
-        size = await segment.download_repair_copy(fetch)
+        size_bytes = await segment.download_repair_copy(fetch)
 
         async def replace() -> bool:
-            return self._segments is segments and await segments.finish_repair(segment, size)
+            return self._segments is segments and await segments.finish_repair(segment, size_bytes)
 
-        replaced = await self._file_worker.run_exclusively(replace, before_cut=True)
-        damage.clear_damage(group_id, start, repaired=replaced)
+        was_replaced = await self._file_worker.run_exclusively(replace, before_cut=True)
+        damage.clear_damage(group_id, start, repaired=was_replaced)
         self._start.move_in_background()  # Moving the start may have waited for this repair.
-        return replaced
+        return was_replaced
 
     # For the cleaner.
 
@@ -503,9 +509,11 @@ class GroupLog:
             await self._host.checkpoint_now()
         if records is self._records and self._start.checkpointed_end > order.position:
             records.local_files_dropped_below = max(records.local_files_dropped_below, end)
-            bases = (Position(each.base) for each in records.segments.segments)
-            moved = (base for base in bases if offset_at(base) <= end and base <= order.position)
-            self.log_start_committed(max(moved, default=Position(0)))
+            bases = (Position(segment.base) for segment in records.segments.segments)
+            eligible_bases = (
+                base for base in bases if offset_at(base) <= end and base <= order.position
+            )
+            self.log_start_committed(max(eligible_bases, default=Position(0)))
             self._notify_cleaner()  # The cleaner removes the files of the history.
 
     # For the store.
@@ -531,9 +539,9 @@ class GroupLog:
         """Fsync the segment files, and return the Raft group's state for a checkpoint."""
         return await self._state_capturer.capture()
 
-    def on_checkpointed(self, captured: CapturedGroupState) -> None:
-        """Note that the checkpoint which stores `captured` is durable. The log's start may then move."""
-        self._start.on_checkpointed(captured.end)
+    def on_checkpointed(self, group_state: CapturedGroupState) -> None:
+        """Note that the checkpoint which stores `group_state` is durable. The log's start may then move."""
+        self._start.on_checkpointed(group_state.end)
 
     def write_creation_to_journal(self) -> None:
         """Write the Raft group's creation to the journal."""
@@ -648,7 +656,7 @@ class GroupLog:
         old_generation = self._generation
 
         async def job() -> None:
-            old = self._records
+            old_records = self._records
             self._segments = segments
             self._set_stored_records(segments, history)
             self._generation = message.generation
@@ -658,9 +666,9 @@ class GroupLog:
             self._file_worker.segments = segments
             self._snapshot.on_replaced()
             self._write_journal_frame(FrameKind.INSTALLED, message.SerializeToString())
-            if old is not None:
-                await old.history.close()
-                await old.segments.close()
+            if old_records is not None:
+                await old_records.history.close()
+                await old_records.segments.close()
 
         await self._file_worker.run_exclusively(job, before_cut=True)
         await self._queue.wait_until_durable(self._queue.last_write_index)

@@ -39,10 +39,10 @@ class GroupSnapshot:
         Raises LogCorrupt or StorageFailed.
         """
         disk, path, identity = self._file_location(generation)
-        freed = self._creation.freed_by_snapshots
+        is_freed_by_snapshots = self._creation.freed_by_snapshots
         try:
             return await snapshot_file.load_covering_log_start(
-                disk, path, identity, start, freed_by_snapshots=freed
+                disk, path, identity, start, freed_by_snapshots=is_freed_by_snapshots
             )
         except OSError as error:
             raise self._report_failure("reading a snapshot", error) from error

@@ -86,7 +86,7 @@ class StagedInstall:
 
     async def write(self, frames: bytes) -> None:
         self.incoming_history.check_complete()
-        entries, parts = self.logs.codec.split(self.creation, frames)
+        entries, entry_frames = self.logs.codec.split(self.creation, frames)
         if not entries:
             return
         end = self.segments.end
@@ -97,10 +97,12 @@ class StagedInstall:
                 f"frames from log position {entries[0].base}, term {entries[0].term} do not connect to "
                 f"{end.end}, term {end.term}",
             )
-        for run in split_at_segment_starts(parts, entries):
-            self.segments.append(parts[run], entries[run])
-        added = tuple((e.base, e.membership) for e in entries if e.membership is not None)
-        self.memberships = (*self.memberships, *added)
+        for segment_slice in split_at_segment_starts(entry_frames, entries):
+            self.segments.append(entry_frames[segment_slice], entries[segment_slice])
+        new_memberships = tuple(
+            (entry.base, entry.membership) for entry in entries if entry.membership is not None
+        )
+        self.memberships = (*self.memberships, *new_memberships)
         self.log_starts = (*self.log_starts, *log_start_moves_in(entries))
         if self.segments.pending_bytes >= _WRITE_BYTES:
             try:
@@ -113,27 +115,27 @@ class StagedInstall:
         self.has_ended = True
         group_id = self.creation.group_id
         disk = self.logs.disk
-        staging = staging_directory(group_id, self.generation)
-        final = log_directory(group_id, self.generation)
+        staging_path = staging_directory(group_id, self.generation)
+        final_path = log_directory(group_id, self.generation)
         await self.incoming_history.finish()
         try:
-            durable = await self.segments.checkpoint()
+            durable_end = await self.segments.checkpoint()
             await self.segments.close()
-            await disk.sync_directory(staging)
+            await disk.sync_directory(staging_path)
             # A crash, or a copy that could not be read back, can have left something there.
-            await self.logs.resources.files.evict_directory(final)
-            await disk.remove_tree(final)
-            await disk.rename(staging, final)
+            await self.logs.resources.files.evict_directory(final_path)
+            await disk.remove_tree(final_path)
+            await disk.rename(staging_path, final_path)
             await disk.sync_directory(group_directory(group_id))
             segments = await self.logs.open(
-                self.creation, final, start=self.start, checkpoint=durable
+                self.creation, final_path, start=self.start, checkpoint=durable_end
             )
         except OSError as error:
             raise StorageFailed("finishing an install", str(error)) from error
         message = storage_pb2.InstalledLog(
             generation=self.generation,
             start=log_position_to_proto(self.start),
-            durable=segment_checkpoint_to_proto(durable),
+            durable=segment_checkpoint_to_proto(durable_end),
             memberships=encode_memberships(self.memberships),
             log_starts=encode_log_starts(pending_log_starts(self.log_starts, self.start.end)),
         )
@@ -145,10 +147,10 @@ class StagedInstall:
         self.has_ended = True
         await self.segments.close()
         await self.incoming_history.history.close()
-        staging = staging_directory(self.creation.group_id, self.generation)
+        staging_path = staging_directory(self.creation.group_id, self.generation)
         try:
             await self.logs.disk.remove_tree(self.incoming_history.history.path)
-            await self.logs.disk.remove_tree(staging)
+            await self.logs.disk.remove_tree(staging_path)
             await remove_file(
                 self.logs.disk, snapshot_path(self.creation.group_id, self.generation)
             )
@@ -175,9 +177,9 @@ async def begin_install(
     directory = staging_directory(creation.group_id, generation)
     try:
         # An earlier copy that could not be read back left its files open.
-        for earlier in (directory, incoming.history.path):
-            await logs.resources.files.evict_directory(earlier)
-            await logs.disk.remove_tree(earlier)
+        for leftover_path in (directory, incoming.history.path):
+            await logs.resources.files.evict_directory(leftover_path)
+            await logs.disk.remove_tree(leftover_path)
         segments = await logs.create(creation, directory, start=start, log_state=log_state)
         path = snapshot_path(creation.group_id, generation)
         await remove_file(logs.disk, path)

@@ -82,7 +82,9 @@ class StoredRecords:
         if (
             not order.defines_partition_start
         ):  # After a restart, a replica has yet to learn the commit.
-            order = next(each for each in self.orders if each.defines_partition_start)
+            order = next(
+                later_order for later_order in self.orders if later_order.defines_partition_start
+            )
         start = self.history.manifest.start
         return (order.start, order.data_start) if order.start >= start else (start, start)
 
@@ -167,24 +169,35 @@ class StoredRecords:
         Files whose records are in the object store are left out. The ends are log positions. See
         `SegmentLog.extents_for_retention`.
         """
-        if not (raw := await self.segments.extents_for_retention(policy, now_ms)):
+        if not (segment_extents := await self.segments.extents_for_retention(policy, now_ms)):
             return []
         manifest = self.history.manifest
-        position = self.creation.first_position
-        cleaned = [
+        first_position_of = self.creation.first_position
+        history_extents = [
             SegmentExtent(
-                position(file.end), file.size_bytes, file.max_timestamp_ms, file.created_at_ms
+                first_position_of(file.end),
+                file.size_bytes,
+                file.max_timestamp_ms,
+                file.created_at_ms,
             )
             for file in manifest.files
         ]
-        closed = [*cleaned, *(each for each in raw[:-1] if each.end > manifest.end)]
-        if not (moved := self.last_cleaning_order.tier_end):
-            return [*closed, raw[-1]]
-        ends = [self.creation.offset_at(Position(each.end)) for each in closed]
-        first, *others = *closed[bisect_right(ends, moved) :], raw[-1]
-        if self.local_start < moved and moved not in ends:
-            first = replace(first, size_bytes=0)  # The tier has a part of it, which counts there.
-        return [first, *others]
+        closed_extents = [
+            *history_extents,
+            *(extent for extent in segment_extents[:-1] if extent.end > manifest.end),
+        ]
+        if not (tier_end := self.last_cleaning_order.tier_end):
+            return [*closed_extents, segment_extents[-1]]
+        end_offsets = [self.creation.offset_at(Position(extent.end)) for extent in closed_extents]
+        first_extent, *later_extents = (
+            *closed_extents[bisect_right(end_offsets, tier_end) :],
+            segment_extents[-1],
+        )
+        if self.local_start < tier_end and tier_end not in end_offsets:
+            first_extent = replace(
+                first_extent, size_bytes=0
+            )  # The tier has a part of it, which counts there.
+        return [first_extent, *later_extents]
 
     # Reading. Control entries that take no offset are left out.
 
@@ -199,8 +212,12 @@ class StoredRecords:
     def oldest_open_transaction_id(self, end: Position) -> str:
         """Return the transactional id of the oldest open transaction below `end`, or ""."""
         table = self.transactions
-        oldest = table.oldest if table is not None else None
-        return oldest.transactional_id if oldest is not None and oldest.position < end else ""
+        oldest_transaction = table.oldest if table is not None else None
+        return (
+            oldest_transaction.transactional_id
+            if oldest_transaction is not None and oldest_transaction.position < end
+            else ""
+        )
 
     def stable_end(self, end: Position) -> Position:
         """Return `end`, or the position of the first open transaction if that is lower."""
@@ -209,7 +226,11 @@ class StoredRecords:
             return end
         if not state.exact:
             return Position(0)
-        return end if (oldest := state.transactions.oldest) is None else min(end, oldest.position)
+        return (
+            end
+            if (oldest_transaction := state.transactions.oldest) is None
+            else min(end, oldest_transaction.position)
+        )
 
     def read_nowait(
         self,
@@ -287,20 +308,22 @@ class StoredRecords:
         """
         while True:
             if offset < (remote_end := self.remote_end):
-                if found := await self.tier_reader.find_first_record(
+                if offset_and_timestamp := await self.tier_reader.find_first_record(
                     offset, remote_end, timestamp_ms
                 ):
-                    return found
+                    return offset_and_timestamp
                 offset = remote_end
                 continue
             try:
-                found = await self._find_first_local_record(offset, end, timestamp_ms)
+                offset_and_timestamp = await self._find_first_local_record(
+                    offset, end, timestamp_ms
+                )
             except OffsetOutOfRange:
                 if offset >= self.remote_end:
                     raise
             else:
                 if offset >= self.remote_end:  # Otherwise the search may have missed what moved.
-                    return found
+                    return offset_and_timestamp
 
     async def _find_first_local_record(
         self, offset: Offset, end: Position, timestamp_ms: int | None
@@ -312,14 +335,16 @@ class StoredRecords:
                 for file in files:
                     start = Position(offset)
                     file_end = Position(file.info.end)
-                    if found := await _find_first_record_in_log(
+                    if offset_and_timestamp := await _find_first_record_in_log(
                         file.log, start, file_end, timestamp_ms
                     ):
-                        return found
+                        return offset_and_timestamp
             start = self._position_of(max(offset, cleaned_end), end)
-            found = await _find_first_record_in_log(self.segments, start, end, timestamp_ms)
+            offset_and_timestamp = await _find_first_record_in_log(
+                self.segments, start, end, timestamp_ms
+            )
             if history.end_offset == cleaned_end:
-                return found
+                return offset_and_timestamp
 
     def _position_of(self, offset: Offset, end: Position) -> Position:
         """Convert an offset to a log position within the entry that holds the offset.
@@ -331,9 +356,9 @@ class StoredRecords:
 
     def _check_offset_retained(self, offset: Offset) -> None:
         history = self.history
-        first = history.files[0].info.base if history.files else history.end_offset
-        if offset < first:
-            raise OffsetOutOfRange(offset, first, history.end_offset)
+        first_offset = history.files[0].info.base if history.files else history.end_offset
+        if offset < first_offset:
+            raise OffsetOutOfRange(offset, first_offset, history.end_offset)
 
     # Copying.
 
@@ -347,13 +372,15 @@ class StoredRecords:
         self.check_history_reaches_log()
         # Without the order that led to the history, the receiver would not know that it has one.
         start = self.segments.position_at(self.cleaned_end)
-        cleaned = self.history.manifest.end
-        ordered = next(each.position for each in self.orders if each.rewrite_below >= cleaned)
-        end_min = max(start.end, Position(ordered + 1)) if cleaned else start.end
+        history_end = self.history.manifest.end
+        order_position = next(
+            order.position for order in self.orders if order.rewrite_below >= history_end
+        )
+        end_min = max(start.end, Position(order_position + 1)) if history_end else start.end
         local_start = Offset(0)
-        if (moved := self._order_that_tiered_old_files()) is not None:
+        if (tiering_order := self._order_that_tiered_old_files()) is not None:
             local_start = self.local_start
-            end_min = max(end_min, Position(moved.position + 1))
+            end_min = max(end_min, Position(tiering_order.position + 1))
         copy = OutgoingHistory(self.history, start, end_min, local_start)
         try:
             state, end = await self.segments.state_at(copy.start.end)
@@ -361,18 +388,18 @@ class StoredRecords:
             copy.close()
             raise
         state.forget_below(end)
-        frozen = state.freeze(end)
-        assert frozen is not None
-        copy.log_state = frozen.serialize()
+        frozen_state = state.freeze(end)
+        assert frozen_state is not None
+        copy.log_state = frozen_state.serialize()
         return copy
 
     def _order_that_tiered_old_files(self) -> CleaningOrder | None:
         """Return the order that moved the records below `local_start` to the object store, if any."""
-        tiered = [each for each in self.orders if each.tier]
+        tiering_orders = [order for order in self.orders if order.tier]
         start = self.local_start
-        if not tiered or tiered[0].start >= start:
+        if not tiering_orders or tiering_orders[0].start >= start:
             return None
-        return next((each for each in tiered if each.needed_on_disk_from >= start), None)
+        return next((order for order in tiering_orders if order.needed_on_disk_from >= start), None)
 
 
 async def _find_first_record_in_log(

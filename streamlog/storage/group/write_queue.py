@@ -100,44 +100,48 @@ def build_append_frames(
     frame_bytes_max: int,
 ) -> list[PendingFrame]:
     """Pack the entries into one journal frame, or into several if one would be too large."""
-    pending: list[PendingFrame] = []
-    first = 0
-    size = APPEND_PREFIX_BYTES
-    configures = False
+    journal_frames: list[PendingFrame] = []
+    first_index = 0
+    size_bytes = APPEND_PREFIX_BYTES
+    has_control_entry = False
     base = begin.end
     term_before = begin.term
-    for stop, entry in enumerate(entries, start=1):
-        size += len(frames[stop - 1])
-        configures |= entry.membership is not None or entry.log_start is not None
-        if stop == len(frames) or size + len(frames[stop]) > frame_bytes_max:
-            head = AppendFramePrefix(base, entry.end, term_before, entry.term, configures)
-            content = [encode_append_prefix(head), *frames[first:stop]]
-            pending.append(PendingFrame(FrameKind.APPEND, group_id, content))
-            first = stop
-            size = APPEND_PREFIX_BYTES
-            configures = False
+    for end_index, entry in enumerate(entries, start=1):
+        size_bytes += len(frames[end_index - 1])
+        has_control_entry |= entry.membership is not None or entry.log_start is not None
+        if end_index == len(frames) or size_bytes + len(frames[end_index]) > frame_bytes_max:
+            prefix = AppendFramePrefix(base, entry.end, term_before, entry.term, has_control_entry)
+            content = [encode_append_prefix(prefix), *frames[first_index:end_index]]
+            journal_frames.append(PendingFrame(FrameKind.APPEND, group_id, content))
+            first_index = end_index
+            size_bytes = APPEND_PREFIX_BYTES
+            has_control_entry = False
             base = entry.end
             term_before = entry.term
-    return pending
+    return journal_frames
 
 
-def build_reference_frame(group_id: GroupId, direct: DirectAppend) -> PendingFrame:
+def build_reference_frame(group_id: GroupId, direct_append: DirectAppend) -> PendingFrame:
     """Build the journal frame that records where in a segment file a large, fsynced append lies."""
     crc = 0
-    for frame in direct.frames:
+    for frame in direct_append.frames:
         crc = extend_checksum(crc, frame)
-    last = direct.entries[-1]
+    last_entry = direct_append.entries[-1]
     message = storage_pb2.SegmentReference(
-        segment_base=direct.place.segment_base,
-        position=direct.place.position,
-        length=direct.place.length,
+        segment_base=direct_append.place.segment_base,
+        position=direct_append.place.position,
+        length=direct_append.place.length,
         crc32c=crc,
-        begin=log_position_to_proto(direct.begin),
-        end=log_position_to_proto(LogPosition(last.term, last.end)),
+        begin=log_position_to_proto(direct_append.begin),
+        end=log_position_to_proto(LogPosition(last_entry.term, last_entry.end)),
         memberships=encode_memberships(
-            [(e.base, e.membership) for e in direct.entries if e.membership is not None]
+            [
+                (entry.base, entry.membership)
+                for entry in direct_append.entries
+                if entry.membership is not None
+            ]
         ),
-        log_starts=encode_log_starts(log_start_moves_in(direct.entries)),
+        log_starts=encode_log_starts(log_start_moves_in(direct_append.entries)),
     )
     return PendingFrame(FrameKind.REFERENCE, group_id, (message.SerializeToString(),))
 
@@ -187,14 +191,14 @@ class WriteQueue:
         """Return the large appends that wait to be written straight to their segment files, in order."""
         return [write for write in self._waiting_writes if write.direct is not None]
 
-    def on_direct_appends_synced(self, covered: Sequence[GroupWrite]) -> None:
+    def on_direct_appends_synced(self, direct_writes: Sequence[GroupWrite]) -> None:
         """Handle the fsync of large appends that were written straight to their segment files.
 
         The journal gets a reference to each append, and then the writes that waited behind the appends.
         An append that a truncation has meanwhile turned into an ordinary journal write gets no
         reference.
         """
-        for write in covered:
+        for write in direct_writes:
             if write.direct is not None:
                 write.frames = (build_reference_frame(self._group_id, write.direct),)
                 write.direct = None
@@ -205,23 +209,23 @@ class WriteQueue:
 
         The rest of a large append then goes through the journal too, instead of bypassing it.
         """
-        clipped = False
+        was_truncated = False
         for write in self._waiting_writes:
-            direct = write.direct
-            if direct is None:
+            direct_append = write.direct
+            if direct_append is None:
                 # Appends that follow a truncated one are entirely above the cut.
-                if clipped and write.frames[0].kind is FrameKind.APPEND:
+                if was_truncated and write.frames[0].kind is FrameKind.APPEND:
                     write.frames = ()
                 continue
-            kept = sum(1 for entry in direct.entries if entry.end <= end)
-            clipped = clipped or kept < len(direct.entries)
+            kept_count = sum(1 for entry in direct_append.entries if entry.end <= end)
+            was_truncated = was_truncated or kept_count < len(direct_append.entries)
             write.direct = None
-            if kept:
+            if kept_count:
                 write.frames = build_append_frames(
                     self._group_id,
-                    direct.frames[:kept],
-                    direct.entries[:kept],
-                    direct.begin,
+                    direct_append.frames[:kept_count],
+                    direct_append.entries[:kept_count],
+                    direct_append.begin,
                     self._frame_bytes_max,
                 )
         self._enqueue_ready_writes()
@@ -232,17 +236,17 @@ class WriteQueue:
             raise self._failure
         if self.durable_write_index >= index:
             return
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._durability_waiters.append((index, done))
-        await done
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._durability_waiters.append((index, waiter))
+        await waiter
 
     def fail(self, error: StorageFailed) -> None:
         """Fail all waiters and all later writes."""
         self._failure = error
         while self._durability_waiters:
-            _, done = self._durability_waiters.pop(0)
-            if not done.done():
-                done.set_exception(error)
+            _, waiter = self._durability_waiters.pop(0)
+            if not waiter.done():
+                waiter.set_exception(error)
 
     def _enqueue_ready_writes(self) -> None:
         """Pass the queued writes to the journal, up to the first large append that is not fsynced yet."""
@@ -267,18 +271,18 @@ class WriteQueue:
         write.lsn = last_frame.lsn
         write.frames = ()  # The log keeps its last write, so release the bytes.
         self.durable_write_index = write.index
-        for before, skipped in self._truncated_writes:
-            skipped.lsn = before.lsn if before is not None else 0
+        for previous_write, truncated_write in self._truncated_writes:
+            truncated_write.lsn = previous_write.lsn if previous_write is not None else 0
         self._truncated_writes.clear()
         if write.on_durable is not None:
             write.on_durable()
             write.on_durable = None
         if write.sequence is not None:
             self._on_completed(self._group_id, write.sequence)
-        pending = self._durability_waiters
-        for _ in range(len(pending)):
-            index, done = pending.pop(0)
+        waiters = self._durability_waiters
+        for _ in range(len(waiters)):
+            index, waiter = waiters.pop(0)
             if index > write.index:
-                pending.append((index, done))
-            elif not done.done():
-                done.set_result(None)
+                waiters.append((index, waiter))
+            elif not waiter.done():
+                waiter.set_result(None)

@@ -104,12 +104,12 @@ class HistoryManifest:
             )
             for file in message.files
         )
-        start = Offset(message.start_offset)
-        compacted = Offset(message.compacted_offset)
+        start_offset = Offset(message.start_offset)
+        compacted_offset = Offset(message.compacted_offset)
         return cls(
-            start,
+            start_offset,
             Position(message.end_position),
-            compacted,
+            compacted_offset,
             files,
             Offset(message.local_start_offset),
         )
@@ -169,9 +169,9 @@ class ReplicaHistory:
         self._last_file_serial = max(
             [self._last_file_serial, *(info.serial for info in self.manifest.files)]
         )
-        listed = {file.directory.path for file in self.files}
+        listed_paths = {file.directory.path for file in self.files}
         paths = (f"{self.path}/{name}" for name in names if name.isdecimal())
-        self._unlisted_files = {path: None for path in paths if path not in listed}
+        self._unlisted_files = {path: None for path in paths if path not in listed_paths}
 
     async def close(self) -> None:
         """Wait for a change that is in progress, and close the files."""
@@ -258,30 +258,30 @@ class ReplicaHistory:
                 await disk.sync_directory(group_directory(self.creation.group_id))
             await disk.sync_directory(self.path)
             await self._write_manifest(manifest)
-            kept = {info.serial for info in manifest.files}
+            listed_serials = {info.serial for info in manifest.files}
             for file in self.files:
-                if file.info.serial not in kept:
+                if file.info.serial not in listed_serials:
                     self._unlisted_files[file.directory.path] = file
             self._use_manifest(manifest, files)
 
     async def remove_unlisted_files(self) -> None:
         """Durably remove the files that the manifest does not list, except those that are in use."""
-        unused = [
+        unused_paths = [
             path
             for path, file in self._unlisted_files.items()
             if file is None or not file.pin_count
         ]
-        if not unused:
+        if not unused_paths:
             return
         async with self.locked_for_change():
-            for path in unused:
+            for path in unused_paths:
                 if (file := self._unlisted_files[path]) is not None:
                     await file.log.close()
                 await self._logs.resources.files.evict_directory(path)
                 await self._logs.disk.remove_tree(path)
             await self._logs.disk.make_directory(self.path)
             await self._logs.disk.sync_directory(self.path)
-            for path in unused:
+            for path in unused_paths:
                 del self._unlisted_files[path]
 
     async def scrub_manifest(self) -> None:
@@ -294,8 +294,10 @@ class ReplicaHistory:
         self.manifest = manifest
         self.files = tuple(files)
         self.end_offset = self.creation.offset_at(manifest.end)
-        tombstones = (info.first_tombstone for info in manifest.files)
-        self.first_tombstone = next((each for each in tombstones if each is not None), None)
+        tombstone_offsets = (info.first_tombstone for info in manifest.files)
+        self.first_tombstone = next(
+            (offset for offset in tombstone_offsets if offset is not None), None
+        )
 
     def _file_directory(self, serial: int) -> HistoryFileDirectory:
         logs = self._logs

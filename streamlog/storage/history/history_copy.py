@@ -112,8 +112,12 @@ class IncomingHistory:
 
     def _drop_repeated_frames(self, frames: bytes) -> bytes:
         try:
-            new = (at for at, header in iterate_frames(frames) if header.end_offset > self.end)
-            return frames[next(new, len(frames)) :]
+            new_frame_positions = (
+                byte_position
+                for byte_position, header in iterate_frames(frames)
+                if header.end_offset > self.end
+            )
+            return frames[next(new_frame_positions, len(frames)) :]
         except CorruptFrame as error:
             raise self._mismatch_error(error.detail) from error
 
@@ -122,10 +126,11 @@ class IncomingHistory:
 
         The orders must cover everything that the sender has rewritten or moved to the object store.
         """
-        last = orders[-1] if orders else NO_ORDER
+        last_order = orders[-1] if orders else NO_ORDER
         manifest = self._manifest
         return (
-            last.rewrite_below >= manifest.end and last.needed_on_disk_from >= manifest.local_start
+            last_order.rewrite_below >= manifest.end
+            and last_order.needed_on_disk_from >= manifest.local_start
         )
 
     def check_complete(self) -> None:

@@ -49,7 +49,7 @@ class HistoryFileDirectory(SegmentDirectory):
 
     is_damaged = False
 
-    def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
+    def report_damage(self, base: int, end: int, location: str, detail: str) -> LogCorrupt:
         """Report a damaged history file as a damaged snapshot, so that the whole log gets replaced.
 
         Copying only this file from another replica is not safe. That replica may have removed a
@@ -58,15 +58,21 @@ class HistoryFileDirectory(SegmentDirectory):
         group_id = self.identity.group_id
         if not self.closed:
             self.is_damaged = True
-            bits = self.slot_bits
+            slot_bits = self.slot_bits
             start = Position(0)
-            reach = Position(end << bits)
+            end_position = Position(end << slot_bits)
             self.resources.damage.report(
                 DamagedLogRange(
-                    group_id, start, reach, where, detail, of_snapshot=True, slot_bits=bits
+                    group_id,
+                    start,
+                    end_position,
+                    location,
+                    detail,
+                    of_snapshot=True,
+                    slot_bits=slot_bits,
                 )
             )
-        return LogCorrupt(group_id, where, detail)
+        return LogCorrupt(group_id, location, detail)
 
 
 class HistoryFile:
@@ -126,17 +132,21 @@ class HistoryFileWriter:
         """Check and write whole frames that begin at `end`. Raises LogCorrupt or OSError."""
         segment = self._segment
         directory = self.directory
-        begin = self._segment.size
+        write_position = self._segment.size
         try:
-            for at, header in iterate_frames(frames):
-                check_frame(frames, at, header)
-                directory.check_frame_identity(header, segment.end, at)
-                segment.append(header, frames[at : at + header.frame_bytes], header.end_offset)
+            for byte_position, header in iterate_frames(frames):
+                check_frame(frames, byte_position, header)
+                directory.check_frame_identity(header, segment.end, byte_position)
+                segment.append(
+                    header,
+                    frames[byte_position : byte_position + header.frame_bytes],
+                    header.end_offset,
+                )
         except CorruptFrame as error:
             raise LogCorrupt(directory.identity.group_id, directory.path, error.detail) from error
         if not segment.file_bytes:
             await directory.resources.disk.make_directory(directory.path)
-        await segment.write(begin, [frames])
+        await segment.write(write_position, [frames])
         if segment.size - self._synced_bytes >= SYNC_BYTES:
             self._synced_bytes = segment.size
             await directory.sync()

@@ -113,24 +113,34 @@ class Rewriter:
         if self._feed_with_c_extension(frames):
             return self._take_frames()
         for header, payload in sieve.first_batches(frames):
-            base = header.base_offset
+            base_offset = header.base_offset
             keeps = self._rules.keeps
-            kept = [
-                r for r in sieve.checked_records(header, payload) if keeps(r, base + r.offset_delta)
+            kept_records = [
+                record
+                for record in sieve.checked_records(header, payload)
+                if keeps(record, base_offset + record.offset_delta)
             ]
-            self.removed_record_count += 0 if header.control else header.record_count - len(kept)
+            self.removed_record_count += (
+                0 if header.control else header.record_count - len(kept_records)
+            )
             if self.first_tombstone is None:
-                deletes = (r for r in kept if r.HasField("key") and not r.HasField("value"))
-                self.first_tombstone = next((Offset(base + r.offset_delta) for r in deletes), None)
+                tombstones = (
+                    record
+                    for record in kept_records
+                    if record.HasField("key") and not record.HasField("value")
+                )
+                self.first_tombstone = next(
+                    (Offset(base_offset + record.offset_delta) for record in tombstones), None
+                )
             if (
-                len(kept) == header.record_count
-                and base >= self._next_base_offset
+                len(kept_records) == header.record_count
+                and base_offset >= self._next_base_offset
                 and _is_too_large_to_merge(header)
             ):
-                self._emit_frames_up_to(Offset(base), header.term)
+                self._emit_frames_up_to(Offset(base_offset), header.term)
                 self._copy_batch(header, payload)
             else:
-                for record in kept:
+                for record in kept_records:
                     self._merge_record(header, record)
             self.end, self._term = Offset(header.end_offset), header.term
         return self._take_frames()
@@ -149,36 +159,41 @@ class Rewriter:
         """Do the work of `feed` in the C extension. Return False if Python must do it instead."""
         if not (codec := compiled_sieve.codec):
             return False
-        building = (0, 0, 0, 0, False)
-        if merged := self._merged_batch:
-            first_header = merged.first_header
-            building = (
-                merged.count,
-                merged.size_bytes,
+        merged_batch_summary = (0, 0, 0, 0, False)
+        if merged_batch := self._merged_batch:
+            first_header = merged_batch.first_header
+            merged_batch_summary = (
+                merged_batch.count,
+                merged_batch.size_bytes,
                 first_header.schema_id,
                 first_header.first_timestamp_ms,
                 first_header.has_append_time,
             )
         bounds = (MERGED_BYTES, BATCH_OFFSETS_MAX, self._next_base_offset, self._term)
         result = codec.rewrite(
-            frames, self._decompress, sieve.BYTES_PER_CALL, self._rules.compiled, bounds, building
+            frames,
+            self._decompress,
+            sieve.BYTES_PER_CALL,
+            self._rules.compiled,
+            bounds,
+            merged_batch_summary,
         )
         if result is None:
             return False
-        pieces, removed, tombstone, end, last_term = result
-        for at, offset, closes, term, survivors in pieces:
-            header = read_header(frames, at)
+        pieces, removed_count, tombstone_offset, end, last_term = result
+        for byte_position, offset, should_emit_frames, term, survivors in pieces:
+            header = read_header(frames, byte_position)
             self._term = term
-            if closes:
+            if should_emit_frames:
                 self._emit_frames_up_to(Offset(offset), header.term)
             if survivors[0]:
                 self._merged_batch = self._merged_batch or _MergedBatch(header)
                 self._merged_batch.add(*survivors)
             else:
-                self._copy_batch(header, header.payload(frames, at))
-        self.removed_record_count += removed
-        if self.first_tombstone is None and tombstone is not None:
-            self.first_tombstone = Offset(tombstone)
+                self._copy_batch(header, header.payload(frames, byte_position))
+        self.removed_record_count += removed_count
+        if self.first_tombstone is None and tombstone_offset is not None:
+            self.first_tombstone = Offset(tombstone_offset)
         self.end = Offset(end)
         self._term = last_term
         return True
@@ -191,21 +206,21 @@ class Rewriter:
         offset = Offset(header.base_offset + record.offset_delta)
         time_ms = header.first_timestamp_ms + record.timestamp_delta_ms
         record.offset_delta = record.timestamp_delta_ms = 0
-        merged = self._merged_batch
+        merged_batch = self._merged_batch
         if offset - self._next_base_offset >= BATCH_OFFSETS_MAX or (
-            merged is not None
+            merged_batch is not None
             and (
-                not merged.may_merge(header)
-                or merged.count == format_.RECORDS_PER_BATCH_MAX
-                or merged.size_bytes + record.ByteSize() > MERGED_BYTES
+                not merged_batch.may_merge(header)
+                or merged_batch.count == format_.RECORDS_PER_BATCH_MAX
+                or merged_batch.size_bytes + record.ByteSize() > MERGED_BYTES
             )
         ):
             self._emit_frames_up_to(offset, header.term)
-        merged = self._merged_batch = self._merged_batch or _MergedBatch(header)
-        delta_ms = time_ms - merged.first_header.first_timestamp_ms
+        merged_batch = self._merged_batch = self._merged_batch or _MergedBatch(header)
+        delta_ms = time_ms - merged_batch.first_header.first_timestamp_ms
         record.offset_delta = offset - self._next_base_offset
         record.timestamp_delta_ms = max(-_DELTA_MS_MAX, min(delta_ms, _DELTA_MS_MAX))
-        merged.add(
+        merged_batch.add(
             RecordSet(records=[record]).SerializeToString(),
             1,
             header.format_and_flags,
@@ -225,27 +240,31 @@ class Rewriter:
             self._merged_batch = None
 
     def _draft_merged_batch(self, span: int) -> BatchDraft:
-        merged = self._merged_batch
-        compresses = merged is not None and (self._compression_level > 0 or merged.was_compressed)
-        plain = b"".join(merged.parts) if merged else b""
-        encoded = compress_serialized_records(plain, self._compressor if compresses else None)
+        merged_batch = self._merged_batch
+        should_compress = merged_batch is not None and (
+            self._compression_level > 0 or merged_batch.was_compressed
+        )
+        serialized_records = b"".join(merged_batch.parts) if merged_batch else b""
+        encoded_payload = compress_serialized_records(
+            serialized_records, self._compressor if should_compress else None
+        )
         draft = BatchDraft(
             topic_id=self._segment_identity.topic_id,
             partition=self._segment_identity.partition,
-            format_and_flags=format_.FORMAT_VERSION | encoded.codec << format_.CODEC_SHIFT,
+            format_and_flags=format_.FORMAT_VERSION | encoded_payload.codec << format_.CODEC_SHIFT,
             last_offset_delta=span - 1,
-            record_count=merged.count if merged else 0,
+            record_count=merged_batch.count if merged_batch else 0,
             first_timestamp_ms=0,
             max_timestamp_ms=0,
-            uncompressed_bytes=encoded.uncompressed_bytes,
-            payload=encoded.payload,
+            uncompressed_bytes=encoded_payload.uncompressed_bytes,
+            payload=encoded_payload.payload,
             payload_checksum=0,
         )
-        if merged is not None:
-            draft.format_and_flags |= merged.flags
-            draft.schema_id = merged.first_header.schema_id
-            draft.first_timestamp_ms = merged.first_header.first_timestamp_ms
-            latest_ms = merged.max_timestamp_ms
+        if merged_batch is not None:
+            draft.format_and_flags |= merged_batch.flags
+            draft.schema_id = merged_batch.first_header.schema_id
+            draft.first_timestamp_ms = merged_batch.first_header.first_timestamp_ms
+            latest_ms = merged_batch.max_timestamp_ms
             draft.max_timestamp_ms = max(-TIMESTAMP_MS_MAX, min(latest_ms, TIMESTAMP_MS_MAX))
         draft.payload_checksum = payload_crc32c(draft, draft.payload)
         return draft
@@ -271,6 +290,6 @@ def _frame_without_slot(header: BatchHeader, payload: bytes) -> bytes:
 
     A history addresses batches by their offsets alone.
     """
-    copied = {name: getattr(header, name) for name in _COPIED_FIELDS}
-    draft = BatchDraft(payload=payload, payload_checksum=header.payload_crc32c, **copied)
+    copied_fields = {name: getattr(header, name) for name in _COPIED_FIELDS}
+    draft = BatchDraft(payload=payload, payload_checksum=header.payload_crc32c, **copied_fields)
     return draft.frame(header.base_offset, header.term)

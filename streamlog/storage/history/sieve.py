@@ -46,8 +46,8 @@ LOAD_FACTOR_MAX: Final = 0.9
 def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
     """Yield each batch's header and payload, stopping after BYTES_PER_CALL uncompressed bytes."""
     size_bytes = 0
-    for at, header in iterate_frames(frames):
-        yield header, header.payload(frames, at)
+    for byte_position, header in iterate_frames(frames):
+        yield header, header.payload(frames, byte_position)
         if (size_bytes := size_bytes + header.uncompressed_bytes) >= BYTES_PER_CALL:
             return
 
@@ -72,7 +72,9 @@ def checked_records(header: BatchHeader, payload: bytes) -> list[Record]:
         return []
     records = list(records_of(header, payload))
     deltas = [-1, *(record.offset_delta for record in records), header.span]
-    if len(records) != header.record_count or any(a >= b for a, b in pairwise(deltas)):
+    if len(records) != header.record_count or any(
+        delta >= next_delta for delta, next_delta in pairwise(deltas)
+    ):
         raise MalformedPayload(
             f"the batch at offset {header.base_offset} does not have the {header.record_count}"
             " records with ascending offsets that its header says"
@@ -84,9 +86,9 @@ def new_decompress_callback() -> Decompress:
     """Return a callback with which the C extension decompresses a batch. It is not thread-safe."""
     decompressor = new_decompressor()
 
-    def plain_of(frames: bytes, at: int) -> bytes | None:
-        header = read_header(frames, at)
-        payload = header.payload(frames, at)
+    def plain_of(frames: bytes, byte_position: int) -> bytes | None:
+        header = read_header(frames, byte_position)
+        payload = header.payload(frames, byte_position)
         try:
             if header.version == format_.KAFKA_FORMAT_VERSION:
                 return decompress(payload, header.codec)
@@ -159,17 +161,19 @@ class KeyMap:
             )
         ):
             return Offset(end)
-        for number, (header, payload) in enumerate(first_batches(frames)):
+        for batch_index, (header, payload) in enumerate(first_batches(frames)):
             if len(self.table) + header.record_count > self._capacity and self.table:
-                self.is_full = number == 0  # The compiled code leaves this to the next call too.
+                self.is_full = (
+                    batch_index == 0
+                )  # The compiled code leaves this to the next call too.
                 break
             records = checked_records(header, payload)
             if len(records) > self._capacity:
                 self.table = self._new_table(len(records))
             for record in records:
-                at = header.base_offset + record.offset_delta
-                if self._start <= at < self._end and record.HasField("key"):
-                    self.table.put(record.key, at)
+                record_offset = header.base_offset + record.offset_delta
+                if self._start <= record_offset < self._end and record.HasField("key"):
+                    self.table.put(record.key, record_offset)
             offset = Offset(header.end_offset)
         return offset
 
@@ -200,7 +204,8 @@ class Rules:
     def compiled(self) -> CompiledRules:
         """The rules as a plain tuple, which is the form that the C extension accepts."""
         erasures = tuple(
-            (below, each.salt, b"".join(sorted(each.digests))) for below, each in self.erasures
+            (below_offset, erasure.salt, b"".join(sorted(erasure.digests)))
+            for below_offset, erasure in self.erasures
         )
         table = self.keys.table if self.keys else None
         return self.start, table, self.tombstones_below, erasures
@@ -216,7 +221,9 @@ class Rules:
         key = record.key
         if self.keys is not None and self.keys.has_newer_record(key, offset):
             return False
-        return not any(offset < below and erasure.covers(key) for below, erasure in self.erasures)
+        return not any(
+            offset < below_offset and erasure.covers(key) for below_offset, erasure in self.erasures
+        )
 
     def end_if_all_kept(self, frames: bytes) -> Offset | None:
         """Return the offset after the examined frames, or None if the rules remove any of their records.
@@ -224,17 +231,18 @@ class Rules:
         One call examines about BYTES_PER_CALL uncompressed bytes. Raises MalformedPayload.
         """
         if (codec := compiled_sieve.codec) and (
-            counted := codec.count_removed(
+            removed_count_and_end := codec.count_removed(
                 frames, new_decompress_callback(), BYTES_PER_CALL, self.compiled
             )
         ):
-            return None if counted[0] else Offset(counted[1])
+            return None if removed_count_and_end[0] else Offset(removed_count_and_end[1])
         end = None
         for header, payload in first_batches(frames):
-            base = header.base_offset
+            base_offset = header.base_offset
             end = Offset(header.end_offset)
             if not all(
-                self.keeps(r, base + r.offset_delta) for r in checked_records(header, payload)
+                self.keeps(record, base_offset + record.offset_delta)
+                for record in checked_records(header, payload)
             ):
                 return None
         return end

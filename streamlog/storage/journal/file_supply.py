@@ -109,14 +109,14 @@ class JournalFileSupply:
         self._next_sequence = max(old_sequences, default=0) + 1
         while True:
             try:
-                first = await self._create_or_recycle_file()
+                first_file = await self._create_or_recycle_file()
                 break
             except OSError as error:
                 if error.errno not in NO_SPACE_ERRNOS:
                     raise
                 await asyncio.sleep(SPACE_RETRY_PAUSE_S)  # The node cannot start without this file.
-        self._add_live_file(first.sequence, next_lsn)
-        return first
+        self._add_live_file(first_file.sequence, next_lsn)
+        return first_file
 
     def start(self) -> None:
         """Start the background work that keeps the next journal file ready."""
@@ -135,11 +135,11 @@ class JournalFileSupply:
             self._start_work_if_needed()
             await self._spare_ready_or_failed.wait()
         self._is_flush_waiting = False
-        following = self._spare_file
+        next_file = self._spare_file
         self._spare_file = None
-        self._add_live_file(following.sequence, next_lsn)
+        self._add_live_file(next_file.sequence, next_lsn)
         self._start_work_if_needed()
-        return following
+        return next_file
 
     async def close(self) -> None:
         """Stop the background work, and close the file that was to be used next. Raises OSError."""
@@ -162,18 +162,20 @@ class JournalFileSupply:
 
     def file_holding(self, lsn: int) -> int:
         """Return the sequence number of the file that holds, or will hold, the frame with this LSN."""
-        found = self._live_files[0].sequence
-        for live in self._live_files:
-            if live.first_lsn <= lsn:
-                found = live.sequence
-        return found
+        sequence = self._live_files[0].sequence
+        for live_file in self._live_files:
+            if live_file.first_lsn <= lsn:
+                sequence = live_file.sequence
+        return sequence
 
     def first_lsn_of(self, sequence: int) -> int:
         """Return the LSN with which the journal file of this sequence number begins, or will begin.
 
         The file must have been started by this process, and must not be released yet.
         """
-        return next(live.first_lsn for live in self._live_files if live.sequence == sequence)
+        return next(
+            live_file.first_lsn for live_file in self._live_files if live_file.sequence == sequence
+        )
 
     def release_below(self, sequence: int) -> None:
         """Release the files below `sequence` for recycling, except the one being written."""
@@ -229,9 +231,9 @@ class JournalFileSupply:
     def _next_file_to_zero(self) -> int | None:
         return next(
             (
-                s
-                for s in self._free_files
-                if s < self._zero_below_sequence and s in self._files_to_zero
+                sequence
+                for sequence in self._free_files
+                if sequence < self._zero_below_sequence and sequence in self._files_to_zero
             ),
             None,
         )
@@ -239,8 +241,8 @@ class JournalFileSupply:
     @property
     def _surplus_file_count(self) -> int:
         """The number of released files that exceed `files_max`, and are removed, not recycled."""
-        others = len(self._live_files) + (self._spare_file is not None)
-        return min(len(self._free_files), others + len(self._free_files) - self._files_max)
+        in_use_count = len(self._live_files) + (self._spare_file is not None)
+        return min(len(self._free_files), in_use_count + len(self._free_files) - self._files_max)
 
     @property
     def _needs_spare(self) -> bool:
@@ -322,15 +324,17 @@ class JournalFileSupply:
         journal_id = self._journal_id
         sequence = self._next_sequence
         if self._free_files:
-            old = self._free_files[0]
-            made = await journal_file.recycle(disk, journal_id, old, sequence, self._file_bytes)
-            self._free_files.remove(old)
-            for marked in (self._written_files, self._files_to_zero):
-                if old in marked:
-                    marked[sequence] = marked.pop(old)
+            old_sequence = self._free_files[0]
+            new_file = await journal_file.recycle(
+                disk, journal_id, old_sequence, sequence, self._file_bytes
+            )
+            self._free_files.remove(old_sequence)
+            for marked_files in (self._written_files, self._files_to_zero):
+                if old_sequence in marked_files:
+                    marked_files[sequence] = marked_files.pop(old_sequence)
         else:
-            made = await journal_file.create(
+            new_file = await journal_file.create(
                 disk, journal_id, sequence, self._file_bytes, self._throttle_purge
             )
         self._next_sequence = sequence + 1
-        return made
+        return new_file

@@ -125,33 +125,37 @@ def encode_frame(
 ) -> tuple[bytes, int]:
     """Return the header and the checksum of a frame with this content."""
     length = sum(map(len, content))
-    rest = _HEADER_AFTER_CRC.pack(length, kind, FORMAT_VERSION, 0, previous_crc32c, lsn, group_id)
-    crc = google_crc32c.extend(file_salt, rest)
+    header_after_crc = _HEADER_AFTER_CRC.pack(
+        length, kind, FORMAT_VERSION, 0, previous_crc32c, lsn, group_id
+    )
+    crc = google_crc32c.extend(file_salt, header_after_crc)
     for part in content:
         crc = google_crc32c.extend(crc, part)
-    return crc.to_bytes(4, "little") + rest, crc
+    return crc.to_bytes(4, "little") + header_after_crc, crc
 
 
 def decode_frame(
-    file_salt: int, data: bytes, at: int, limit: int
+    file_salt: int, data: bytes, byte_position: int, limit: int
 ) -> tuple[FrameHeader, bytes] | None:
-    """Return the header and content of the frame at `at`, or None if it fails its checks.
+    """Return the header and content of the frame at `byte_position`, or None if it fails its checks.
 
     Only `data[:limit]` is read.
     """
-    if at + FRAME_HEADER_BYTES > limit:
+    if byte_position + FRAME_HEADER_BYTES > limit:
         return None
-    crc, length, kind, version, _, previous, lsn, group_id = _HEADER.unpack_from(data, at)
-    stop = at + FRAME_HEADER_BYTES + length
-    if stop > limit or version != FORMAT_VERSION:
+    crc, length, kind, version, _, previous_crc32c, lsn, group_id = _HEADER.unpack_from(
+        data, byte_position
+    )
+    frame_end = byte_position + FRAME_HEADER_BYTES + length
+    if frame_end > limit or version != FORMAT_VERSION:
         return None
-    if google_crc32c.extend(file_salt, data[at + 4 : stop]) != crc:
+    if google_crc32c.extend(file_salt, data[byte_position + 4 : frame_end]) != crc:
         return None
     try:
-        header = FrameHeader(crc, length, FrameKind(kind), previous, lsn, group_id)
+        header = FrameHeader(crc, length, FrameKind(kind), previous_crc32c, lsn, group_id)
     except ValueError:
         return None
-    return header, data[at + FRAME_HEADER_BYTES : stop]
+    return header, data[byte_position + FRAME_HEADER_BYTES : frame_end]
 
 
 def looks_like_mark_frame(data: bytes) -> bool:
@@ -207,12 +211,12 @@ def decode_hard_state(content: bytes) -> tuple[int, int | None]:
 
 def encode_file_header(journal_id: int, sequence: int, file_bytes: int) -> bytes:
     """Encode the header of a journal file, which fills the file's first block."""
-    rest = _FILE_HEADER.pack(
+    header_without_crc = _FILE_HEADER.pack(
         MAGIC, 0, FORMAT_VERSION, journal_id.to_bytes(16, "big"), sequence, file_bytes
     )
-    crc = google_crc32c.value(rest[12:])
-    whole = rest[:8] + int(crc).to_bytes(4, "little") + rest[12:]
-    return whole.ljust(BLOCK_BYTES, b"\0")
+    crc = google_crc32c.value(header_without_crc[12:])
+    header = header_without_crc[:8] + int(crc).to_bytes(4, "little") + header_without_crc[12:]
+    return header.ljust(BLOCK_BYTES, b"\0")
 
 
 @dataclass(frozen=True, slots=True)

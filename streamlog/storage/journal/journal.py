@@ -174,9 +174,9 @@ class Journal:
         """
         self._last_lsn = self._durable_lsn = self._durable_lsn_in_last_mark = next_lsn - 1
         self._previous_crc = previous_crc32c
-        first = await self._file_supply.open(old_sequences, released_below, next_lsn)
-        self._set_current_file(first)
-        return first.sequence
+        first_file = await self._file_supply.open(old_sequences, released_below, next_lsn)
+        self._set_current_file(first_file)
+        return first_file.sequence
 
     def start(self) -> None:
         """Start the background tasks that flush queued frames and prepare the next journal file."""
@@ -217,18 +217,25 @@ class Journal:
     @property
     def free_bytes(self) -> int:
         """How many more bytes the journal can take before a checkpoint must release one of its files."""
-        current = self._current_file
-        left = self._settings.file_bytes - current.write_position if current is not None else 0
-        return left + self._file_supply.available_file_count * (
+        current_file = self._current_file
+        remaining_bytes = (
+            self._settings.file_bytes - current_file.write_position
+            if current_file is not None
+            else 0
+        )
+        return remaining_bytes + self._file_supply.available_file_count * (
             self._settings.file_bytes - BLOCK_BYTES
         )
 
     @property
     def live_bytes(self) -> int:
         """The total size of the journal files that no checkpoint has released yet."""
-        current = self._current_file
-        last = current.write_position if current is not None else 0
-        return max(0, self._file_supply.live_file_count - 1) * self._settings.file_bytes + last
+        current_file = self._current_file
+        current_file_bytes = current_file.write_position if current_file is not None else 0
+        return (
+            max(0, self._file_supply.live_file_count - 1) * self._settings.file_bytes
+            + current_file_bytes
+        )
 
     def enqueue(self, frame: PendingFrame) -> None:
         """Queue a frame for the next flush. Raises StorageFailed after a failure."""
@@ -297,16 +304,16 @@ class Journal:
         if self._idle_timer is not None:
             self._idle_timer.cancel()
             self._idle_timer = None
-        current = await self._file_for_next_frame()
-        frames, buffers, size = self._encode_flush(current)
-        at = current.write_position
-        current.write_position += size
-        await current.open_file.file.write_durable(at, buffers)
+        current_file = await self._file_for_next_frame()
+        frames, buffers, size_bytes = self._encode_flush(current_file)
+        write_position = current_file.write_position
+        current_file.write_position += size_bytes
+        await current_file.open_file.file.write_durable(write_position, buffers)
         self._durable_lsn = self._last_lsn
         counters = self.counters
         counters.flushes += 1
         counters.frames += len(frames)
-        counters.bytes_written += size
+        counters.bytes_written += size_bytes
         for frame in frames:
             if frame.on_durable is not None:
                 frame.on_durable(frame)
@@ -316,29 +323,33 @@ class Journal:
         else:
             counters.mark_only_flushes += 1
 
-    def _encode_flush(self, current: _CurrentFile) -> tuple[list[PendingFrame], list[bytes], int]:
+    def _encode_flush(
+        self, current_file: _CurrentFile
+    ) -> tuple[list[PendingFrame], list[bytes], int]:
         """Dequeue and encode one flush. Return its frames, its buffers and its padded size."""
-        left = self._settings.file_bytes - current.write_position
-        size = MARK_FRAME_BYTES
+        remaining_bytes = self._settings.file_bytes - current_file.write_position
+        size_bytes = MARK_FRAME_BYTES
         frames: list[PendingFrame] = []
         while self._pending_frames:
             frame_bytes = self._pending_frames[0].total_bytes
-            if size + frame_bytes > (min(FLUSH_BYTES_MAX, left) if frames else left):
+            if size_bytes + frame_bytes > (
+                min(FLUSH_BYTES_MAX, remaining_bytes) if frames else remaining_bytes
+            ):
                 break
             frames.append(self._pending_frames.popleft())
             self._pending_bytes -= frame_bytes
-            size += frame_bytes
-        mark = encode_flush_mark(FlushMark(self._durable_lsn, size, len(frames)))
+            size_bytes += frame_bytes
+        mark = encode_flush_mark(FlushMark(self._durable_lsn, size_bytes, len(frames)))
         buffers: list[bytes] = []
-        self._encode_frame(current, FrameKind.MARK, 0, (mark,), buffers)
+        self._encode_frame(current_file, FrameKind.MARK, 0, (mark,), buffers)
         self._durable_lsn_in_last_mark = self._durable_lsn
         for frame in frames:
             frame.lsn = self._encode_frame(
-                current, frame.kind, frame.group_id, frame.content, buffers
+                current_file, frame.kind, frame.group_id, frame.content, buffers
             )
-        if padding := round_up_to_blocks(size) - size:
+        if padding := round_up_to_blocks(size_bytes) - size_bytes:
             buffers.append(bytes(padding))
-        return frames, buffers, size + padding
+        return frames, buffers, size_bytes + padding
 
     def _encode_frame(
         self,
@@ -384,22 +395,22 @@ class Journal:
 
     async def _file_for_next_frame(self) -> _CurrentFile:
         """Return the current file, or switch to the next if the first pending frame does not fit."""
-        current = self._current_file
-        assert current is not None
-        needed = MARK_FRAME_BYTES + (
+        current_file = self._current_file
+        assert current_file is not None
+        needed_bytes = MARK_FRAME_BYTES + (
             self._pending_frames[0].total_bytes if self._pending_frames else 0
         )
         if (
-            current.write_position + needed <= self._settings.file_bytes
+            current_file.write_position + needed_bytes <= self._settings.file_bytes
             and not self._is_file_switch_due
         ):
-            return current
-        following = await self._file_supply.next_file(self._last_lsn + 1)
+            return current_file
+        next_file = await self._file_supply.next_file(self._last_lsn + 1)
         self._is_file_switch_due = False
         self.counters.stalls = self._file_supply.flush_stall_count
         self.counters.file_switches += 1
-        await current.open_file.file.close()
-        return self._set_current_file(following)
+        await current_file.open_file.file.close()
+        return self._set_current_file(next_file)
 
     def _set_current_file(self, open_file: OpenJournalFile) -> _CurrentFile:
         self._current_file = _CurrentFile(

@@ -59,7 +59,9 @@ def parse_sequence_number(name: str) -> int | None:
 async def list_sequences(disk: Disk) -> Sequence[int]:
     """Return the sequence numbers of all journal files in ascending order."""
     names = await disk.list_directory(DIRECTORY)
-    return sorted(s for s in map(parse_sequence_number, names) if s is not None)
+    return sorted(
+        sequence for sequence in map(parse_sequence_number, names) if sequence is not None
+    )
 
 
 async def remove_unfinished_files(disk: Disk) -> None:
@@ -74,24 +76,24 @@ async def create(
 ) -> OpenJournalFile:
     """Create a zero-filled file, which is durable on return. Raises OSError."""
     path = journal_file_path(sequence)
-    unfinished = path + _UNFINISHED_SUFFIX
-    file = await create_or_replace(disk, unfinished, journal=True)
+    unfinished_path = path + _UNFINISHED_SUFFIX
+    file = await create_or_replace(disk, unfinished_path, journal=True)
     try:
         await file.truncate(file_bytes)
-        for at in range(0, file_bytes, len(_ZEROS)):
-            if at:
+        for byte_position in range(0, file_bytes, len(_ZEROS)):
+            if byte_position:
                 await pace(file)
-            await file.write(at, [_ZEROS[: file_bytes - at]])
+            await file.write(byte_position, [_ZEROS[: file_bytes - byte_position]])
         await file.write(0, [encode_file_header(journal_id, sequence, file_bytes)])
         await file.sync()
     except OSError as error:
         if error.errno in NO_SPACE_ERRNOS:
-            await disk.remove(unfinished)  # It may occupy the last free space.
+            await disk.remove(unfinished_path)  # It may occupy the last free space.
         raise
     finally:
         # The descriptor keeps the old path in its errors; a fresh one is opened below.
         await file.close()
-    await disk.rename(unfinished, path)
+    await disk.rename(unfinished_path, path)
     await disk.sync_directory(DIRECTORY)
     return OpenJournalFile(sequence, await disk.open(path, journal=True))
 
@@ -124,18 +126,18 @@ async def fill_with_zeros(disk: Disk, sequence: int, pace: ZeroingPacer) -> None
     """
     file = await disk.open(journal_file_path(sequence), journal=True)
     try:
-        unsynced = 0
-        for at in range(BLOCK_BYTES, await file.size(), len(_ZEROS)):
-            data = await file.read(at, len(_ZEROS))
+        unsynced_bytes = 0
+        for byte_position in range(BLOCK_BYTES, await file.size(), len(_ZEROS)):
+            data = await file.read(byte_position, len(_ZEROS))
             zeros = _ZEROS[: len(data)]
             if data != zeros:
-                if unsynced:
+                if unsynced_bytes:
                     await pace(file)
-                await file.write(at, [zeros])
-                unsynced += len(zeros)
-            if unsynced >= _SYNC_BYTES:
+                await file.write(byte_position, [zeros])
+                unsynced_bytes += len(zeros)
+            if unsynced_bytes >= _SYNC_BYTES:
                 await file.sync()
-                unsynced = 0
+                unsynced_bytes = 0
         await file.sync()  # Zeros that a killed process wrote may exist only in the page cache.
     finally:
         await file.close()

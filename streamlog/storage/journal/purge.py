@@ -109,8 +109,8 @@ class JournalPurger:
 
     def is_purge_pending(self, topic_id: int) -> bool:
         """Return whether a purge that was requested for this topic has yet to end."""
-        owed = (self._topics_of_next_purge, self._topics_of_running_purge)
-        return any(topic_id in topics or None in topics for topics in owed)
+        topics_per_purge = (self._topics_of_next_purge, self._topics_of_running_purge)
+        return any(topic_id in topics or None in topics for topics in topics_per_purge)
 
     async def purge(self) -> None:
         """Erase the journal's old frames now, ignoring the interval between purges, and return when done.
@@ -164,11 +164,13 @@ class JournalPurger:
     async def _purge_stale_files(self) -> None:
         journal = self._journal
         files = self._journal.files
-        last = journal.last_pending_frame
-        await self._wait_until("a flush of the journal", lambda: last is None or last.lsn != 0)
+        last_frame = journal.last_pending_frame
+        await self._wait_until(
+            "a flush of the journal", lambda: last_frame is None or last_frame.lsn != 0
+        )
         files.mark_files_for_zeroing()
-        while (newest := files.newest_file_to_zero) is not None:
-            await self._do_next_step(newest)
+        while (newest_stale_sequence := files.newest_file_to_zero) is not None:
+            await self._do_next_step(newest_stale_sequence)
         # The removal of a surplus file is not fsynced, so a power cut could bring it back.
         await self._disk.sync_directory(journal_file.DIRECTORY)
 
@@ -179,22 +181,26 @@ class JournalPurger:
         files.
         """
         files = self._journal.files
-        current = files.current_sequence
+        current_sequence = files.current_sequence
         first_needed_file = self._first_needed_file()
         # A short journal releases files that the older checkpoint needs. A switch would recycle one.
-        released_early = first_needed_file < files.first_live_sequence
-        if newest_stale >= current and files.can_switch_file_early and not released_early:
+        was_released_early = first_needed_file < files.first_live_sequence
+        if (
+            newest_stale >= current_sequence
+            and files.can_switch_file_early
+            and not was_released_early
+        ):
             self._journal.switch_file()
             await self._wait_until(
-                "a flush of the journal", lambda: files.current_sequence > current
+                "a flush of the journal", lambda: files.current_sequence > current_sequence
             )
-        elif first_needed_file < current and first_needed_file <= newest_stale:
+        elif first_needed_file < current_sequence and first_needed_file <= newest_stale:
             self._step = "a checkpoint"
             await self._take_checkpoint()
-        elif newest_stale >= current:
+        elif newest_stale >= current_sequence:
             await self._wait_until(
                 "a new journal file",
-                lambda: files.can_switch_file_early or files.current_sequence > current,
+                lambda: files.can_switch_file_early or files.current_sequence > current_sequence,
             )
         else:
             await self._wait_until(

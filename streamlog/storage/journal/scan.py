@@ -171,26 +171,26 @@ class JournalScan:
         order. A crash therefore cannot explain a bad header, a short file or a missing file. Such
         damage may have destroyed flushes of which there is no other trace.
         """
-        following = None
+        expected_sequence = None
         for sequence in self._file_sequences[self._file_index :]:
-            if following is not None and sequence != following:
-                return f"{journal_file.journal_file_path(following)} is missing"
-            following = sequence + 1
+            if expected_sequence is not None and sequence != expected_sequence:
+                return f"{journal_file.journal_file_path(expected_sequence)} is missing"
+            expected_sequence = sequence + 1
             path = journal_file.journal_file_path(sequence)
             header = await self.read_file_header(sequence)
             if header is None:
                 return f"the header of {path} is damaged"
-            size = await self._file_reader.size(sequence)
-            if size < header.file_bytes:
-                return f"{path} has {size} bytes, its header says {header.file_bytes}"
+            size_bytes = await self._file_reader.size(sequence)
+            if size_bytes < header.file_bytes:
+                return f"{path} has {size_bytes} bytes, its header says {header.file_bytes}"
         return None
 
     async def read_file_header(self, sequence: int) -> FileHeader | None:
         """Return a journal file's header, or None if it is damaged or belongs to another file."""
-        found = decode_file_header(await self._file_reader.first_block(sequence))
-        if found is None or found.sequence != sequence or found.journal_id != self._journal_id:
+        header = decode_file_header(await self._file_reader.first_block(sequence))
+        if header is None or header.sequence != sequence or header.journal_id != self._journal_id:
             return None
-        return found
+        return header
 
     async def next_flush(self) -> Sequence[ScannedFrame] | None:
         """Return the frames of the next complete flush (possibly none), or None at the end."""
@@ -223,7 +223,9 @@ class JournalScan:
         """Add this flush to `possibly_unsynced_flushes`, and remove the earlier flushes that it proves durable."""
         durable_lsn = flush.mark.durable_lsn
         self.possibly_unsynced_flushes = [
-            place for place in self.possibly_unsynced_flushes if place.last_lsn > durable_lsn
+            location
+            for location in self.possibly_unsynced_flushes
+            if location.last_lsn > durable_lsn
         ]
         self.possibly_unsynced_flushes.append(
             FlushLocation(
@@ -240,12 +242,12 @@ class JournalScan:
         The files in between are empty, because files are prepared in advance and every restart begins a
         new file.
         """
-        first = journal_file.first_frame_offset()
+        first_frame_position = journal_file.first_frame_offset()
         for index in range(self._file_index + 1, len(self._file_sequences)):
-            flush = await self._read_flush(self._file_sequences[index], first)
+            flush = await self._read_flush(self._file_sequences[index], first_frame_position)
             if flush is not None and self._is_next_flush(flush):
                 self._file_index = index
-                self._byte_position = first
+                self._byte_position = first_frame_position
                 return True
         return False
 
@@ -254,74 +256,81 @@ class JournalScan:
 
         Without such a frame, the bytes are an unfinished write, and the journal ends before them.
         """
-        lost_in = self._file_sequences[self._file_index]
-        lost_at = self._byte_position
-        at = self._byte_position + BLOCK_BYTES
+        gap_file_sequence = self._file_sequences[self._file_index]
+        gap_byte_position = self._byte_position
+        byte_position = self._byte_position + BLOCK_BYTES
         for index in range(self._file_index, len(self._file_sequences)):
             sequence = self._file_sequences[index]
-            size = await self._file_reader.size(sequence)
-            while at + MARK_FRAME_BYTES <= size:
-                found = await self._read_flush_mark(sequence, at)
+            size_bytes = await self._file_reader.size(sequence)
+            while byte_position + MARK_FRAME_BYTES <= size_bytes:
+                header_and_mark = await self._read_flush_mark(sequence, byte_position)
                 if (
-                    found is not None
-                    and found[0].lsn > self._expected_lsn
-                    and found[1].durable_lsn >= self._expected_lsn
+                    header_and_mark is not None
+                    and header_and_mark[0].lsn > self._expected_lsn
+                    and header_and_mark[1].durable_lsn >= self._expected_lsn
                 ):
                     self.gaps.append(
                         JournalGap(
                             self._expected_lsn,
-                            found[0].lsn,
-                            journal_file.journal_file_path(lost_in),
-                            lost_at,
+                            header_and_mark[0].lsn,
+                            journal_file.journal_file_path(gap_file_sequence),
+                            gap_byte_position,
                         )
                     )
                     self._file_index = index
-                    self._byte_position = at
-                    self._expected_lsn = found[0].lsn
+                    self._byte_position = byte_position
+                    self._expected_lsn = header_and_mark[0].lsn
                     self._previous_crc = None
                     return
-                at += BLOCK_BYTES
-            at = journal_file.first_frame_offset()
+                byte_position += BLOCK_BYTES
+            byte_position = journal_file.first_frame_offset()
         self._has_ended = True
 
     async def _read_flush_mark(
-        self, sequence: int, at: int
+        self, sequence: int, byte_position: int
     ) -> tuple[FrameHeader, FlushMark] | None:
-        data = await self._file_reader.read(sequence, at, MARK_FRAME_BYTES)
+        data = await self._file_reader.read(sequence, byte_position, MARK_FRAME_BYTES)
         if not looks_like_mark_frame(data):  # most blocks of a journal were never written
             return None
-        found = decode_frame(checksum_salt(self._journal_id, sequence), data, 0, len(data))
-        if found is None or found[0].kind is not FrameKind.MARK:
+        header_and_content = decode_frame(
+            checksum_salt(self._journal_id, sequence), data, 0, len(data)
+        )
+        if header_and_content is None or header_and_content[0].kind is not FrameKind.MARK:
             return None
-        mark = decode_flush_mark(found[1])
-        return None if mark is None else (found[0], mark)
+        mark = decode_flush_mark(header_and_content[1])
+        return None if mark is None else (header_and_content[0], mark)
 
-    async def _read_flush(self, sequence: int, at: int) -> _Flush | None:
-        """Return the flush at byte `at` of a journal file, or None if any of it fails a check."""
-        found = await self._read_flush_mark(sequence, at)
-        if found is None:
+    async def _read_flush(self, sequence: int, flush_position: int) -> _Flush | None:
+        """Return the flush at byte `flush_position` of a journal file, or None if any of it fails a check."""
+        header_and_mark = await self._read_flush_mark(sequence, flush_position)
+        if header_and_mark is None:
             return None
-        header, mark = found
-        data = await self._file_reader.read(sequence, at, mark.flush_bytes)
+        header, mark = header_and_mark
+        data = await self._file_reader.read(sequence, flush_position, mark.flush_bytes)
         if len(data) < mark.flush_bytes:
             return None
         file_salt = checksum_salt(self._journal_id, sequence)
         frames: list[ScannedFrame] = []
-        previous = header
+        previous_header = header
         position = MARK_FRAME_BYTES
         for _ in range(mark.frame_count):
             frame = decode_frame(file_salt, data, position, mark.flush_bytes)
             if (
                 frame is None
-                or frame[0].lsn != previous.lsn + 1
-                or frame[0].previous_crc32c != previous.crc32c
+                or frame[0].lsn != previous_header.lsn + 1
+                or frame[0].previous_crc32c != previous_header.crc32c
             ):
                 return None
-            previous, content = frame
+            previous_header, content = frame
             frames.append(
-                ScannedFrame(previous, content, sequence, at + position + FRAME_HEADER_BYTES)
+                ScannedFrame(
+                    previous_header,
+                    content,
+                    sequence,
+                    flush_position + position + FRAME_HEADER_BYTES,
+                )
             )
-            position += previous.total_bytes
+            position += previous_header.total_bytes
         if position != mark.flush_bytes:
             return None
         return _Flush(mark, header, tuple(frames))

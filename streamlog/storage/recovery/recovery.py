@@ -183,51 +183,57 @@ class StoreRecovery:
             await self._journal_reader.close()
 
     async def _recover_all_logs(self) -> RecoveryResult:
-        loaded = await checkpoint.load_newest(self._disk, self._journal_id)
+        loaded_checkpoint = await checkpoint.load_newest(self._disk, self._journal_id)
         await journal_file.remove_unfinished_files(self._disk)
         sequences = await journal_file.list_sequences(self._disk)
-        message = loaded.message or storage_pb2.Checkpoint(first_file_sequence=1, first_file_lsn=1)
+        message = loaded_checkpoint.message or storage_pb2.Checkpoint(
+            first_file_sequence=1, first_file_lsn=1
+        )
         begin_lsn = self._checkpoint_begin_lsn = message.begin_lsn
         for group in message.groups:
             replay = GroupReplay.from_checkpoint(group, begin_lsn, self._logs.codec)
             self._group_replays[replay.group_id] = replay
-        self._deleted_groups = dict.fromkeys(GroupId(g) for g in message.deleted_groups)
+        self._deleted_groups = dict.fromkeys(
+            GroupId(group_id) for group_id in message.deleted_groups
+        )
         first_sequence = message.first_file_sequence
         await self._check_journal_files_exist(
-            sequences, first_sequence, known=loaded.message is not None
+            sequences, first_sequence, known=loaded_checkpoint.message is not None
         )
-        needed = [sequence for sequence in sequences if sequence >= first_sequence]
-        scan = JournalScan(self._journal_reader, self._journal_id, needed, message.first_file_lsn)
-        gaps = 0
+        needed_sequences = [sequence for sequence in sequences if sequence >= first_sequence]
+        scan = JournalScan(
+            self._journal_reader, self._journal_id, needed_sequences, message.first_file_lsn
+        )
+        handled_gap_count = 0
         while (flush := await scan.next_flush()) is not None:
-            for gap in scan.gaps[gaps:]:
+            for gap in scan.gaps[handled_gap_count:]:
                 self._mark_groups_lost_in_gap(gap)
-            gaps = len(scan.gaps)
+            handled_gap_count = len(scan.gaps)
             for frame in flush:
                 self._replay_frame(frame)
         damage = await scan.find_damage_beyond_end()
         if damage is not None:
             raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
-        if loaded.message is None and scan.gaps:
+        if loaded_checkpoint.message is None and scan.gaps:
             # A purge zeroes the first file but may leave its name, which `_check_journal_files_exist` accepts.
             raise StorageFailed(
                 "recovery",
                 f"there is no checkpoint in {checkpoint.DIRECTORY}/, and {scan.gaps[0].path} no"
                 " longer holds all of its frames",
             )
-        generation = await self._rewrite_unproven(loaded, scan)
-        missing = self._gap_after_journal_end(scan, begin_lsn)
-        for gap in (*scan.gaps[gaps:], *missing):
+        generation = await self._rewrite_unproven(loaded_checkpoint, scan)
+        trailing_gaps = self._gap_after_journal_end(scan, begin_lsn)
+        for gap in (*scan.gaps[handled_gap_count:], *trailing_gaps):
             self._mark_groups_lost_in_gap(gap)
         next_lsn = max(
             [
                 scan.next_lsn,
                 begin_lsn + 1,
-                *(g.checkpointed_lsn + 1 for g in self._group_replays.values()),
+                *(replay.checkpointed_lsn + 1 for replay in self._group_replays.values()),
             ]
         )
-        outdated = self._mark_lost_if_outdated(next_lsn, message.outdated_lsn)
-        if outdated is not None:
+        outdated_reason = self._mark_lost_if_outdated(next_lsn, message.outdated_lsn)
+        if outdated_reason is not None:
             next_lsn = max(next_lsn, self._lsn_known_to_peers + 1)
         groups = [
             await self._recover_group(self._group_replays[group_id])
@@ -252,35 +258,39 @@ class StoreRecovery:
             journal_sequences=sequences,
             released_below_sequence=message.released_below_sequence,
             checkpoint_generation=generation,
-            gaps=(*scan.gaps, *missing),
-            outdated_reason=outdated,
-            journal_has_gaps=bool(scan.gaps or missing or outdated or message.journal_has_gaps),
+            gaps=(*scan.gaps, *trailing_gaps),
+            outdated_reason=outdated_reason,
+            journal_has_gaps=bool(
+                scan.gaps or trailing_gaps or outdated_reason or message.journal_has_gaps
+            ),
             peer_journals={
-                NodeId(each.node_id): PeerJournalPosition(each.boot_id, each.lsn)
-                for each in message.heard
+                NodeId(peer_journal.node_id): PeerJournalPosition(
+                    peer_journal.boot_id, peer_journal.lsn
+                )
+                for peer_journal in message.heard
             },
-            damaged_checkpoints=loaded.damage_reasons,
+            damaged_checkpoints=loaded_checkpoint.damage_reasons,
             replayed_frames=self._replayed_frame_count,
         )
 
     async def _rewrite_unproven(
-        self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan
+        self, loaded_checkpoint: checkpoint.LoadedCheckpoint, scan: JournalScan
     ) -> int:
         """Durably rewrite the last journal flushes and the checkpoint, which may not be fsynced yet.
 
         Recovery must do this before it changes any file. Return the newest checkpoint's generation.
         """
-        for place in scan.possibly_unsynced_flushes:
+        for location in scan.possibly_unsynced_flushes:
             data = await self._journal_reader.read(
-                place.file_sequence, place.position, place.length
+                location.file_sequence, location.position, location.length
             )
             await journal_file.rewrite_durably(
-                self._disk, place.file_sequence, place.position, data
+                self._disk, location.file_sequence, location.position, data
             )
-        if loaded.message is None:
+        if loaded_checkpoint.message is None:
             return 0
-        generation = loaded.newest_generation + 1
-        await checkpoint.write_serialized(self._disk, generation, loaded.content)
+        generation = loaded_checkpoint.newest_generation + 1
+        await checkpoint.write_serialized(self._disk, generation, loaded_checkpoint.content)
         return generation
 
     async def _check_journal_files_exist(
@@ -319,22 +329,26 @@ class StoreRecovery:
     def _replay_frame(self, frame: ScannedFrame) -> None:
         group_id = GroupId(frame.header.group_id)
         self._replayed_frame_count += 1
-        group = self._group_replays.get(group_id)
-        created = None
+        group_replay = self._group_replays.get(group_id)
+        creation = None
         if frame.header.kind is FrameKind.CREATED and frame.header.lsn > self._checkpoint_begin_lsn:
-            created = decode_group_creation(frame)
-        if group is None or group.is_deleted or _is_newer_replica(created, group):
-            if created is not None:
+            creation = decode_group_creation(frame)
+        if (
+            group_replay is None
+            or group_replay.is_deleted
+            or _is_newer_replica(creation, group_replay)
+        ):
+            if creation is not None:
                 # This is the group's first replica on this node, or a later one. In that case the
                 # previous replica's deletion, including its directory's removal, was durable first.
-                replay = GroupReplay(created, frame.header.lsn, self._logs.codec)
-                self._group_replays[group_id] = replay
+                new_replay = GroupReplay(creation, frame.header.lsn, self._logs.codec)
+                self._group_replays[group_id] = new_replay
                 self._deleted_groups.pop(group_id, None)
             # Otherwise the frame belongs to a group that has since been deleted, or to one whose
             # creation is in a corrupt part. That group's directory is reported as unknown.
             return
-        group.apply_frame(frame)
-        if group.is_deleted:
+        group_replay.apply_frame(frame)
+        if group_replay.is_deleted:
             self._deleted_groups[group_id] = None
 
     def _gap_after_journal_end(self, scan: JournalScan, begin_lsn: int) -> tuple[JournalGap, ...]:
@@ -342,10 +356,12 @@ class StoreRecovery:
 
         Frames are missing if the checkpoint names an LSN that the scan of the journal did not reach.
         """
-        proven = max([begin_lsn, *(g.checkpointed_lsn for g in self._group_replays.values())])
-        if proven < scan.next_lsn:
+        proven_lsn = max(
+            [begin_lsn, *(replay.checkpointed_lsn for replay in self._group_replays.values())]
+        )
+        if proven_lsn < scan.next_lsn:
             return ()
-        return (JournalGap(scan.next_lsn, proven + 1, journal_file.DIRECTORY, 0),)
+        return (JournalGap(scan.next_lsn, proven_lsn + 1, journal_file.DIRECTORY, 0),)
 
     def _mark_lost_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
         """Mark all replicas as lost if the data directory is an old copy. Return the reason, or None.
@@ -417,7 +433,7 @@ class StoreRecovery:
         Raises LogCorrupt.
         """
         directory = log_directory(replay.group_id, replay.generation)
-        trusted = await self._logs.find_checkpoint_at(
+        trusted_checkpoint = await self._logs.find_checkpoint_at(
             replay.creation, directory, replay.durable_end, replay.valid_file_end, replay.starts
         )
         if replay.valid_file_end == 0:
@@ -426,11 +442,11 @@ class StoreRecovery:
             segments = await self._logs.open(
                 replay.creation,
                 directory,
-                start=_start_capped_at_valid_end(replay, trusted),
-                checkpoint=trusted,
+                start=_start_capped_at_valid_end(replay, trusted_checkpoint),
+                checkpoint=trusted_checkpoint,
             )
         try:
-            _check_terms(segments, replay, trusted.end.end)
+            _check_terms(segments, replay, trusted_checkpoint.end.end)
             # If the previous process was killed, file creations and removals may exist only in the
             # page cache. A power cut could then bring back a removed state file after other entries
             # have taken its offsets, or bring back a file that was replaced.
@@ -438,8 +454,8 @@ class StoreRecovery:
             for reference in replay.references:
                 if reference.begin.end_offset >= segments.start.end:
                     await self._verify_direct_append(segments, replay, reference)
-            for piece in replay.pieces:
-                await self._append_from_journal(segments, replay, piece)
+            for journalled_entries in replay.pieces:
+                await self._append_from_journal(segments, replay, journalled_entries)
             await segments.cut_files()
             await segments.checkpoint()
             if replay.valid_file_end == 0:
@@ -450,48 +466,48 @@ class StoreRecovery:
         return segments
 
     async def _verify_direct_append(
-        self, segments: SegmentLog, replay: GroupReplay, expected: storage_pb2.SegmentReference
+        self, segments: SegmentLog, replay: GroupReplay, reference: storage_pb2.SegmentReference
     ) -> None:
         """Check a large append in a segment file against the length and CRC that the journal has for it.
 
         Raises LogCorrupt if they differ.
         """
-        begin = Position(expected.begin.end_offset)
-        end = Position(expected.end.end_offset)
+        begin = Position(reference.begin.end_offset)
+        end = Position(reference.end.end_offset)
         crc = 0
         length = 0
-        at = begin
-        while at < end:
-            frames = await segments.read(at, end, _VERIFY_BYTES)
+        log_position = begin
+        while log_position < end:
+            frames = await segments.read(log_position, end, _VERIFY_BYTES)
             crc = google_crc32c.extend(crc, frames)
             length += len(frames)
             entries, _ = self._logs.codec.split(replay.creation, frames)
-            at = entries[-1].end
-        if (crc, length) != (expected.crc32c, expected.length):
+            log_position = entries[-1].end
+        if (crc, length) != (reference.crc32c, reference.length):
             raise LogCorrupt(
                 replay.group_id,
                 f"log positions {begin} to {end}",
                 f"CRC32C {crc:08x} of {length} bytes, but the journal says "
-                f"{expected.crc32c:08x} of {expected.length}",
+                f"{reference.crc32c:08x} of {reference.length}",
             )
 
     async def _append_from_journal(
-        self, segments: SegmentLog, replay: GroupReplay, piece: JournalledEntries
+        self, segments: SegmentLog, replay: GroupReplay, journalled_entries: JournalledEntries
     ) -> None:
         data = await self._journal_reader.read_unbuffered(
-            piece.file_sequence, piece.position, piece.length
+            journalled_entries.file_sequence, journalled_entries.position, journalled_entries.length
         )
         entries, frames = self._logs.codec.split(replay.creation, data)
-        kept = sum(1 for entry in entries if entry.end <= piece.kept_end)
-        if not kept:
+        kept_count = sum(1 for entry in entries if entry.end <= journalled_entries.kept_end)
+        if not kept_count:
             return
         if entries[0].base != segments.end.end:
             raise LogCorrupt(
                 replay.group_id,
-                f"journal frame {piece.lsn}",
+                f"journal frame {journalled_entries.lsn}",
                 f"appends at {entries[0].base}, but the log ends at {segments.end.end}",
             )
-        segments.append(frames[:kept], entries[:kept])
+        segments.append(frames[:kept_count], entries[:kept_count])
         if segments.pending_bytes >= _WRITE_BYTES:
             await segments.write_pending_frames()
 
@@ -500,7 +516,7 @@ class StoreRecovery:
 
         Empty ones are ignored, because a crash while a group is being created leaves one.
         """
-        unknown: list[str] = []
+        unknown_directories: list[str] = []
         for name in await self._disk.list_directory(GROUPS_DIRECTORY):
             group_id = parse_group_directory(name)
             if group_id is not None and (
@@ -509,30 +525,30 @@ class StoreRecovery:
                 continue
             directory = f"{GROUPS_DIRECTORY}/{name}"
             try:
-                inside = await self._disk.list_directory(directory)
+                child_names = await self._disk.list_directory(directory)
             except NotADirectoryError:
-                unknown.append(directory)
+                unknown_directories.append(directory)
                 continue
-            for below in inside:
+            for child_name in child_names:
                 try:
-                    names = await self._disk.list_directory(f"{directory}/{below}")
+                    names = await self._disk.list_directory(f"{directory}/{child_name}")
                 except NotADirectoryError:
-                    names = [below]
+                    names = [child_name]
                 if names:
-                    unknown.append(directory)
+                    unknown_directories.append(directory)
                     break
-        return tuple(unknown)
+        return tuple(unknown_directories)
 
 
-def _is_newer_replica(created: GroupCreation | None, group: GroupReplay) -> bool:
-    """Return whether `created` is a newer replica that has replaced the lost replica `group`.
+def _is_newer_replica(creation: GroupCreation | None, group: GroupReplay) -> bool:
+    """Return whether `creation` is a newer replica that has replaced the lost replica `group`.
 
     The deletion of the old replica was then in an unreadable part of the journal.
     """
     return (
-        created is not None
+        creation is not None
         and group.lost_reason is not None
-        and created.local_replica_id > group.creation.local_replica_id
+        and creation.local_replica_id > group.creation.local_replica_id
     )
 
 
@@ -544,22 +560,24 @@ def _check_terms(segments: SegmentLog, replay: GroupReplay, end: Position) -> No
     """
     end = min(end, replay.terms_end)
     start = max(segments.start.end, replay.starts[0].end)
-    found, expected = (
+    stored_terms, expected_terms = (
         [(term, offset) for term, offset in terms if start < offset < end]
         for terms in (segments.terms, replay.terms)
     )
-    if found != expected:
+    if stored_terms != expected_terms:
         raise LogCorrupt(
             replay.group_id,
             log_directory(replay.group_id, replay.generation),
-            f"terms and their first log positions are {found}, the checkpoint says {expected}",
+            f"terms and their first log positions are {stored_terms}, the checkpoint says {expected_terms}",
         )
 
 
-def _start_capped_at_valid_end(replay: GroupReplay, trusted: SegmentCheckpoint) -> LogPosition:
+def _start_capped_at_valid_end(
+    replay: GroupReplay, trusted_checkpoint: SegmentCheckpoint
+) -> LogPosition:
     """Return the position at which to open a log: its start, or the end of its valid files if lower.
 
     In the second case the files below the start still exist, because they are removed only once a
     checkpoint reaches the start.
     """
-    return min((replay.start, trusted.end), key=lambda position: position.end)
+    return min((replay.start, trusted_checkpoint.end), key=lambda position: position.end)

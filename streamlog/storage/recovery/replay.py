@@ -204,34 +204,34 @@ class GroupReplay:
         """
         match frame.header.kind:
             case FrameKind.APPEND:
-                head = decode_append_prefix(frame.content)
-                before = LogPosition(Term(head.term_before), Position(head.base))
+                prefix = decode_append_prefix(frame.content)
+                append_start = LogPosition(Term(prefix.term_before), Position(prefix.base))
             case FrameKind.REFERENCE:
                 message = storage_pb2.SegmentReference.FromString(frame.content)
-                before = log_position_from_proto(message.begin)
+                append_start = log_position_from_proto(message.begin)
             case _:
                 return False
-        self._is_after_journal_gap = before != self._end_position()
+        self._is_after_journal_gap = append_start != self._end_position()
         return not self._is_after_journal_gap
 
     def _end_position(self) -> LogPosition | None:
         """Return the log's end with its term, or None if a truncation made the term unknown."""
         if self.pieces:
-            last = self.pieces[-1]
-            return last.end if last.keep_below is None else None
+            last_append = self.pieces[-1]
+            return last_append.end if last_append.keep_below is None else None
         return self.durable_end.end if self.valid_file_end == self.durable_end.end.end else None
 
     def _replay_append(self, frame: ScannedFrame) -> None:
         if self.damage is not None:
             return
-        head = decode_append_prefix(frame.content)
-        if head.base != self.end:
+        prefix = decode_append_prefix(frame.content)
+        if prefix.base != self.end:
             self.mark_damaged(
-                f"journal frame {frame.header.lsn} appends at {head.base}, the log ends at "
+                f"journal frame {frame.header.lsn} appends at {prefix.base}, the log ends at "
                 f"{self.end}"
             )
             return
-        if head.holds_control:
+        if prefix.holds_control:
             try:
                 entries, _ = self._codec.split(self.creation, frame.content[APPEND_PREFIX_BYTES:])
             except LogCorrupt as error:
@@ -239,13 +239,17 @@ class GroupReplay:
                 return
             self.memberships = (
                 *self.memberships,
-                *((e.base, e.membership) for e in entries if e.membership is not None),
+                *(
+                    (entry.base, entry.membership)
+                    for entry in entries
+                    if entry.membership is not None
+                ),
             )
             self.log_starts = (*self.log_starts, *storage_codec.log_start_moves_in(entries))
         self.pieces.append(
             JournalledEntries(
-                begin=LogPosition(Term(head.term_before), Position(head.base)),
-                end=LogPosition(Term(head.term), Position(head.end)),
+                begin=LogPosition(Term(prefix.term_before), Position(prefix.base)),
+                end=LogPosition(Term(prefix.term), Position(prefix.end)),
                 file_sequence=frame.file_sequence,
                 position=frame.content_position + APPEND_PREFIX_BYTES,
                 length=frame.header.length - APPEND_PREFIX_BYTES,
@@ -258,7 +262,9 @@ class GroupReplay:
             self.pieces.pop()
         if self.pieces and self.pieces[-1].kept_end > end:
             self.pieces[-1] = replace(self.pieces[-1], keep_below=end)
-        self.references = [r for r in self.references if r.end.end_offset <= end]
+        self.references = [
+            reference for reference in self.references if reference.end.end_offset <= end
+        ]
         self.valid_file_end = min(self.valid_file_end, end)
         self.terms_end = min(self.terms_end, end)
         self.memberships = (

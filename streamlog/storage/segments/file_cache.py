@@ -92,9 +92,9 @@ class FileCache:
 
     async def forget(self, path: str) -> None:
         """Close a file that is going to be removed or moved, as soon as nobody uses it."""
-        pending = self._pending_opens.get(path)
-        if pending is not None:
-            await asyncio.wait((pending,))
+        pending_open = self._pending_opens.get(path)
+        if pending_open is not None:
+            await asyncio.wait((pending_open,))
         entry = self._open_files.pop(path, None)
         if entry is None:
             return
@@ -104,8 +104,8 @@ class FileCache:
 
     async def evict_directory(self, directory: str) -> None:
         """Close the files of a directory that is being, or has been, removed or replaced."""
-        known = dict.fromkeys((*self._open_files, *self._pending_opens))
-        for path in [path for path in known if path.startswith(f"{directory}/")]:
+        cached_paths = dict.fromkeys((*self._open_files, *self._pending_opens))
+        for path in [path for path in cached_paths if path.startswith(f"{directory}/")]:
             await self.forget(path)
 
     async def close(self) -> None:
@@ -125,12 +125,12 @@ class FileCache:
                 self._open_files.move_to_end(path)
                 entry.users += 1
                 return entry
-            pending = self._pending_opens.get(path)
-            if pending is None:
+            pending_open = self._pending_opens.get(path)
+            if pending_open is None:
                 break
-            await asyncio.wait((pending,))
-        opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._pending_opens[path] = opened
+            await asyncio.wait((pending_open,))
+        open_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._pending_opens[path] = open_future
         try:
             await self._reserve_descriptor()
             try:
@@ -143,7 +143,7 @@ class FileCache:
             return entry
         finally:
             del self._pending_opens[path]
-            opened.set_result(None)
+            open_future.set_result(None)
 
     async def _release_file(self, path: str, entry: _OpenFile) -> None:
         entry.users -= 1
@@ -159,15 +159,17 @@ class FileCache:
     async def _reserve_descriptor(self) -> None:
         """Reserve one descriptor, and close the least recently used file if necessary."""
         while self._open_count >= self._limit:
-            victim = next((p for p, e in self._open_files.items() if e.users == 0), None)
-            if victim is None:
+            path_to_close = next(
+                (path for path, open_file in self._open_files.items() if open_file.users == 0), None
+            )
+            if path_to_close is None:
                 await self._wait_for_descriptor()
                 continue
-            entry = self._open_files[victim]
+            entry = self._open_files[path_to_close]
             if entry.dirty:
-                await self.sync(victim)
+                await self.sync(path_to_close)
                 continue
-            del self._open_files[victim]
+            del self._open_files[path_to_close]
             await self._close(entry)
         self._open_count += 1
 

@@ -50,8 +50,8 @@ async def open_log(
     except UnknownVersion:
         raise
     except (DamagedFile, FileNotFoundError) as error:
-        missing = "a file is missing: " if isinstance(error, FileNotFoundError) else ""
-        raise _corruption_error(directory, f"{missing}{error}") from error
+        message_prefix = "a file is missing: " if isinstance(error, FileNotFoundError) else ""
+        raise _corruption_error(directory, f"{message_prefix}{error}") from error
     if not log.segments or log.active.sealed:
         log.begin_segment(checkpoint.end.end)
     if log.active.end != checkpoint.end.end or log.end != checkpoint.end:
@@ -64,44 +64,63 @@ async def open_log(
 async def _select_segments_to_keep(log: SegmentLog, checkpoint: SegmentCheckpoint) -> list[int]:
     """Return the base offsets of the segments to keep, and mark unneeded files as obsolete."""
     directory = log.directory
-    found: dict[str, list[int]] = {
+    positions_by_suffix: dict[str, list[int]] = {
         SEGMENT_SUFFIX: [],
         INDEX_SUFFIX: [],
         TIME_INDEX_SUFFIX: [],
         STATE_SUFFIX: [],
     }
     for name in await directory.resources.disk.list_directory(directory.path):
-        parsed = parse_file_name(name)
-        if parsed is not None:
-            found[parsed[1]].append(parsed[0])
+        position_and_suffix = parse_file_name(name)
+        if position_and_suffix is not None:
+            positions_by_suffix[position_and_suffix[1]].append(position_and_suffix[0])
         elif name.endswith(f".{TEMPORARY_SUFFIX}"):
             directory.obsolete_files[name] = None
         # Anything else is not ours: it is left alone.
     start = log.start.end
-    last = checkpoint.segment_base
-    segments = [b for b in found[SEGMENT_SUFFIX] if b < last or (b == last and checkpoint.position)]
+    last_base = checkpoint.segment_base
+    segment_bases = [
+        base
+        for base in positions_by_suffix[SEGMENT_SUFFIX]
+        if base < last_base or (base == last_base and checkpoint.position)
+    ]
     # Keep the segments below the start that are needed to compute the state at the start.
-    known = max((end for end in found[STATE_SUFFIX] if end <= start), default=0)
-    below = [b for b in segments if b <= start]
-    floor = max([b for b in below if b <= known] or below[:1], default=None)
-    if last <= start and not checkpoint.position and last in found[STATE_SUFFIX]:
-        floor = None  # All segments were deleted. A power cut may have brought back only some.
-    if floor is None and checkpoint.end.end > start:
+    saved_state_end = max(
+        (end for end in positions_by_suffix[STATE_SUFFIX] if end <= start), default=0
+    )
+    bases_up_to_start = [base for base in segment_bases if base <= start]
+    lowest_kept_base = max(
+        [base for base in bases_up_to_start if base <= saved_state_end] or bases_up_to_start[:1],
+        default=None,
+    )
+    if (
+        last_base <= start
+        and not checkpoint.position
+        and last_base in positions_by_suffix[STATE_SUFFIX]
+    ):
+        lowest_kept_base = (
+            None  # All segments were deleted. A power cut may have brought back only some.
+        )
+    if lowest_kept_base is None and checkpoint.end.end > start:
         raise _corruption_error(directory, f"no segment holds the start, {start}")
-    if checkpoint.position and last not in segments:
-        raise _corruption_error(directory, f"segment {file_name(last, SEGMENT_SUFFIX)} is missing")
-    kept = [b for b in segments if floor is not None and b >= floor]
-    first = kept[0] if kept else checkpoint.end.end
-    for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-        for base in found[kind]:
-            if base not in kept or (kind != SEGMENT_SUFFIX and base == last):
-                directory.obsolete_files[file_name(base, kind)] = None
-    for end in found[STATE_SUFFIX]:
-        if first <= end <= checkpoint.end.end:
+    if checkpoint.position and last_base not in segment_bases:
+        raise _corruption_error(
+            directory, f"segment {file_name(last_base, SEGMENT_SUFFIX)} is missing"
+        )
+    kept_bases = [
+        base for base in segment_bases if lowest_kept_base is not None and base >= lowest_kept_base
+    ]
+    first_base = kept_bases[0] if kept_bases else checkpoint.end.end
+    for suffix in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+        for base in positions_by_suffix[suffix]:
+            if base not in kept_bases or (suffix != SEGMENT_SUFFIX and base == last_base):
+                directory.obsolete_files[file_name(base, suffix)] = None
+    for end in positions_by_suffix[STATE_SUFFIX]:
+        if first_base <= end <= checkpoint.end.end:
             log.saved_states.add_existing_file(end)
         else:
             directory.obsolete_files[file_name(end, STATE_SUFFIX)] = None
-    return kept
+    return kept_bases
 
 
 async def _restore_log_state(
@@ -130,8 +149,8 @@ async def _open_segments(
             segment = await Segment.open(directory, base, end)
         else:
             position = checkpoint.position if base == checkpoint.segment_base else None
-            visit = partial(_apply_or_check_frame, directory, state_end)
-            segment = await Segment.scan(directory, base, end, position, visit)
+            on_frame = partial(_apply_or_check_frame, directory, state_end)
+            segment = await Segment.scan(directory, base, end, position, on_frame)
         log.add_segment(segment)
 
 

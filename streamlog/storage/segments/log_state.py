@@ -229,11 +229,11 @@ class LogState:
 
     def term_of(self, offset: int) -> int:
         """Return the Raft term of the batch that holds `offset`, or 0 if it is too old to be known."""
-        found = bisect_right(self._term_starts, offset) - 1
-        return self._terms[found] if found >= 0 else 0
+        index = bisect_right(self._term_starts, offset) - 1
+        return self._terms[index] if index >= 0 else 0
 
-    def apply(self, header: BatchHeader, buffer: bytes, at: int = 0) -> StateUndo | None:
-        """Update the terms, producers and transactions for the appended batch at byte `at` of the buffer.
+    def apply(self, header: BatchHeader, buffer: bytes, byte_position: int = 0) -> StateUndo | None:
+        """Update the terms, producers and transactions for the appended batch at byte `byte_position` of the buffer.
 
         Return what `undo` needs to revert the update, or None while the state is being rebuilt.
         """
@@ -244,7 +244,7 @@ class LogState:
         flags = header.format_and_flags
         transactions = self.transactions
         if flags & CONTROL:
-            self._apply_control_record(header, buffer, at)
+            self._apply_control_record(header, buffer, byte_position)
         if not self.exact:
             return None
         data_end = self._data_end
@@ -255,8 +255,8 @@ class LogState:
                 producer = self._record_producer_batch(header)
         return _new_tuple(StateUndo, (data_end, producer, transactions))
 
-    def _apply_control_record(self, header: BatchHeader, buffer: bytes, at: int) -> None:
-        record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
+    def _apply_control_record(self, header: BatchHeader, buffer: bytes, byte_position: int) -> None:
+        record = batch_pb2.ControlRecord.FromString(header.payload(buffer, byte_position))
         match record.type:
             case batch_pb2.CONTROL_TYPE_CLEANING_ORDER:
                 self.orders.append(CleaningOrder.decode(record.body))
@@ -282,20 +282,20 @@ class LogState:
             header.max_timestamp_ms,
         )
         batch = _new_tuple(ProducerBatch, fields)
-        before = self._producers.pop(producer_id, None)
-        evicted = None
-        if before is None:
+        previous_entry = self._producers.pop(producer_id, None)
+        evicted_producer = None
+        if previous_entry is None:
             batches: tuple[ProducerBatch, ...] = (batch,)
             if len(self._producers) >= PRODUCERS_MAX:
-                evicted = self._evict_oldest_producer()
-        elif before.epoch != header.producer_epoch:
+                evicted_producer = self._evict_oldest_producer()
+        elif previous_entry.epoch != header.producer_epoch:
             batches = (batch,)
         else:
-            batches = (*before.batches[1 - PRODUCER_BATCHES_MAX :], batch)
+            batches = (*previous_entry.batches[1 - PRODUCER_BATCHES_MAX :], batch)
         self._producers[producer_id] = _new_tuple(
             ProducerTableEntry, (header.producer_epoch, batches)
         )
-        return _new_tuple(ProducerUndo, (producer_id, before, evicted))
+        return _new_tuple(ProducerUndo, (producer_id, previous_entry, evicted_producer))
 
     def undo(self, undo: StateUndo | None) -> None:
         """Revert the changes that the newest batch made to the producers, transactions and `data_end`.
@@ -330,12 +330,16 @@ class LogState:
     def forget_below(self, start: int) -> None:
         """Forget the terms, cleaning orders and aborted transactions before the log's new start."""
         self.forget_aborted_below(start)
-        if below := self.orders[: self._count_orders_below(start)]:
+        if orders_below_start := self.orders[: self._count_orders_below(start)]:
             # The object store may have yet to carry out an erasure that has left the log.
-            kept = [each for each in pending_tier_erasures(below) if each is not below[-1]]
-            self.orders[: len(below) - 1] = kept
-        first = max(0, bisect_right(self._term_starts, start - 1) - 1)
-        del self._terms[:first], self._term_starts[:first]
+            kept_orders = [
+                order
+                for order in pending_tier_erasures(orders_below_start)
+                if order is not orders_below_start[-1]
+            ]
+            self.orders[: len(orders_below_start) - 1] = kept_orders
+        first_kept_index = max(0, bisect_right(self._term_starts, start - 1) - 1)
+        del self._terms[:first_kept_index], self._term_starts[:first_kept_index]
 
     def forget_aborted_below(self, start: int) -> None:
         """Forget the aborted transactions that ended before the log's start.
@@ -376,37 +380,37 @@ class LogState:
         """
         if not self.exact:
             raise _rebuilding_error()
-        known = self._producers.get(producer_id)
+        producer = self._producers.get(producer_id)
         if (
-            known is not None
-            and epoch < known.epoch
+            producer is not None
+            and epoch < producer.epoch
             and not self._is_epoch_confirmed(producer_id, epoch)
         ):
             raise StreamlogError(
                 Reason.PRODUCER_FENCED,
-                f"producer {producer_id} has epoch {known.epoch}, the batch has {epoch}",
-                {"producer_epoch": str(known.epoch)},
+                f"producer {producer_id} has epoch {producer.epoch}, the batch has {epoch}",
+                {"producer_epoch": str(producer.epoch)},
             )
-        if known is None or epoch != known.epoch:
+        if producer is None or epoch != producer.epoch:
             if base_sequence != 0:
                 raise _out_of_order_error(producer_id, epoch, base_sequence, 0)
             return FreshBatch()
         last_sequence = (base_sequence + count - 1) % SEQUENCE_COUNT
-        for batch in known.batches:
+        for batch in producer.batches:
             if (batch.base_sequence, batch.last_sequence) == (base_sequence, last_sequence):
                 return DuplicateBatch(batch.base_offset, batch.last_offset, batch.max_timestamp_ms)
-        expected = (known.batches[-1].last_sequence + 1) % SEQUENCE_COUNT
-        if base_sequence == expected:
+        expected_sequence = (producer.batches[-1].last_sequence + 1) % SEQUENCE_COUNT
+        if base_sequence == expected_sequence:
             return FreshBatch()
-        behind = (expected - base_sequence) % SEQUENCE_COUNT
-        if behind < SEQUENCE_COUNT // 2:
+        sequence_lag = (expected_sequence - base_sequence) % SEQUENCE_COUNT
+        if sequence_lag < SEQUENCE_COUNT // 2:
             raise StreamlogError(
                 Reason.DUPLICATE_SEQUENCE,
                 f"sequence {base_sequence} of producer {producer_id} is older than its last "
-                f"{PRODUCER_BATCHES_MAX} batches; {expected} comes next",
-                {"expected_sequence": str(expected)},
+                f"{PRODUCER_BATCHES_MAX} batches; {expected_sequence} comes next",
+                {"expected_sequence": str(expected_sequence)},
             )
-        raise _out_of_order_error(producer_id, epoch, base_sequence, expected)
+        raise _out_of_order_error(producer_id, epoch, base_sequence, expected_sequence)
 
     def _is_epoch_confirmed(self, producer_id: int, epoch: int) -> bool:
         """Return whether the producer has an open transaction that a coordinator began with this epoch.
@@ -414,8 +418,8 @@ class LogState:
         Such an epoch overrides a higher one in the producer table, because any client can write any
         epoch in a batch outside a transaction.
         """
-        found = (self.transactions or NO_TRANSACTIONS).open.get(producer_id)
-        return found is not None and found.epoch == epoch
+        transaction = (self.transactions or NO_TRANSACTIONS).open.get(producer_id)
+        return transaction is not None and transaction.epoch == epoch
 
     def freeze(self, end_offset: int) -> FrozenLogState | None:
         """Return an immutable copy of this state, or None while the state is being rebuilt."""
@@ -430,14 +434,22 @@ class LogState:
     def _evict_oldest_producer(self) -> tuple[int, ProducerTableEntry]:
         if self._are_producers_unsorted:
             by_age = sorted(
-                self._producers.items(), key=lambda item: item[1].batches[-1].last_offset
+                self._producers.items(),
+                key=lambda id_and_entry: id_and_entry[1].batches[-1].last_offset,
             )
             self._producers = dict(by_age)
             self._are_producers_unsorted = False
-        in_transaction = (self.transactions or NO_TRANSACTIONS).open
-        first = next(iter(self._producers))
-        oldest = next((each for each in self._producers if each not in in_transaction), first)
-        return oldest, self._producers.pop(oldest)
+        open_transactions = (self.transactions or NO_TRANSACTIONS).open
+        first_producer_id = next(iter(self._producers))
+        oldest_producer_id = next(
+            (
+                producer_id
+                for producer_id in self._producers
+                if producer_id not in open_transactions
+            ),
+            first_producer_id,
+        )
+        return oldest_producer_id, self._producers.pop(oldest_producer_id)
 
 
 def thaw_log_state(frozen: FrozenLogState) -> LogState:
@@ -453,26 +465,28 @@ def _rebuilding_error() -> StreamlogError:
     )
 
 
-def _out_of_order_error(producer_id: int, epoch: int, found: int, expected: int) -> StreamlogError:
+def _out_of_order_error(
+    producer_id: int, epoch: int, actual_sequence: int, expected_sequence: int
+) -> StreamlogError:
     return StreamlogError(
         Reason.OUT_OF_ORDER_SEQUENCE,
-        f"sequence {found} of producer {producer_id}, epoch {epoch}; expected {expected}",
-        {"expected_sequence": str(expected)},
+        f"sequence {actual_sequence} of producer {producer_id}, epoch {epoch}; expected {expected_sequence}",
+        {"expected_sequence": str(expected_sequence)},
     )
 
 
-def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
+def restore_log_state(data: bytes, location: str) -> tuple[LogState, int]:
     """Parse a LogStateSnapshot, and return the state and its exclusive end offset.
 
-    Raises DamagedFile or UnknownVersion, with `where` as the location.
+    Raises DamagedFile or UnknownVersion, with `location` as the location.
     """
     try:
         message = batch_pb2.LogStateSnapshot.FromString(data)
         orders = [CleaningOrder.decode(body) for body in message.cleaning_orders]
     except DecodeError as error:
-        raise DamagedFile(where, f"not a LogStateSnapshot: {error}") from error
+        raise DamagedFile(location, f"not a LogStateSnapshot: {error}") from error
     if message.format_version > STATE_VERSION:
-        raise UnknownVersion(where, message.format_version, STATE_VERSION)
+        raise UnknownVersion(location, message.format_version, STATE_VERSION)
     producers: dict[int, ProducerTableEntry] = {}
     for entry in message.producers:
         batches = tuple(
@@ -486,7 +500,7 @@ def restore_log_state(data: bytes, where: str) -> tuple[LogState, int]:
             for batch in entry.batches
         )
         if not 1 <= len(batches) <= PRODUCER_BATCHES_MAX:
-            raise DamagedFile(where, f"{len(batches)} batches of producer {entry.producer_id}")
+            raise DamagedFile(location, f"{len(batches)} batches of producer {entry.producer_id}")
         producers[entry.producer_id] = ProducerTableEntry(entry.producer_epoch, batches)
     terms = [(term.term, term.start_offset) for term in message.terms]
     state = LogState(terms, producers, message.data_end_offset, orders)

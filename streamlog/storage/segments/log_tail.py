@@ -65,10 +65,10 @@ class TailMemoryBudget:
             self._written_frames.append((tail, frame))
             self.used_bytes += len(frame.frame) + FRAME_OVERHEAD_BYTES
         while self.used_bytes > self.limit_bytes or len(self._written_frames) > TAIL_FRAMES_MAX:
-            owner, oldest = self._written_frames.popleft()
-            if oldest.is_in_tail:
-                owner.drop_oldest(oldest)
-                self.forget(oldest)
+            owning_tail, oldest_frame = self._written_frames.popleft()
+            if oldest_frame.is_in_tail:
+                owning_tail.drop_oldest(oldest_frame)
+                self.forget(oldest_frame)
 
     def forget(self, frame: TailFrame) -> None:
         """Release the memory of a written frame that its log no longer caches."""
@@ -143,24 +143,24 @@ class LogTail:
         self._written_bytes += size_bytes
         self._memory_budget.add(self, run)
         while kept_bytes is not None and self._written_bytes > kept_bytes:
-            self.drop_oldest(oldest := self._frames[self._first_index])
-            self._memory_budget.forget(oldest)
+            self.drop_oldest(oldest_frame := self._frames[self._first_index])
+            self._memory_budget.forget(oldest_frame)
 
     def pop_from(self, end: int) -> list[TailFrame]:
         """Remove the frames whose base is at or above `end`, and return them newest first."""
-        keep = max(self._first_index, bisect_left(self._base_offsets, end, self._first_index))
-        removed = self._frames[keep:]
-        for index, frame in enumerate(removed, keep):
+        cut_index = max(self._first_index, bisect_left(self._base_offsets, end, self._first_index))
+        removed_frames = self._frames[cut_index:]
+        for index, frame in enumerate(removed_frames, cut_index):
             if index < self._first_unwritten_index:
                 self._written_bytes -= len(frame.frame)
                 self._memory_budget.forget(frame)
             else:
                 self.pending_bytes -= len(frame.frame)
                 frame.is_in_tail = False
-        del self._frames[keep:], self._base_offsets[keep:]
-        self._first_unwritten_index = min(self._first_unwritten_index, keep)
-        removed.reverse()
-        return removed
+        del self._frames[cut_index:], self._base_offsets[cut_index:]
+        self._first_unwritten_index = min(self._first_unwritten_index, cut_index)
+        removed_frames.reverse()
+        return removed_frames
 
     def read_frames(self, start: int, end: int, max_bytes: int) -> list[bytes]:
         """Return the frames from the one that holds `start` to the last one that begins below `end`.
@@ -170,17 +170,17 @@ class LogTail:
         index = bisect_right(self._base_offsets, start, self._first_index) - 1
         if index < self._first_index:
             raise_violation("the tail holds the offset", start=start)
-        stop = bisect_left(self._base_offsets, end, index)
-        found: list[bytes] = []
-        size = 0
-        while index < stop:
+        end_index = bisect_left(self._base_offsets, end, index)
+        frames: list[bytes] = []
+        size_bytes = 0
+        while index < end_index:
             frame = self._frames[index].frame
-            size += len(frame)
-            if found and size > max_bytes:
+            size_bytes += len(frame)
+            if frames and size_bytes > max_bytes:
                 break
-            found.append(frame)
+            frames.append(frame)
             index += 1
-        return found
+        return frames
 
     def data_end_before(self, offset: int) -> int | None:
         """Return the offset after the last data record below the frame that begins at `offset`.
@@ -196,8 +196,10 @@ class LogTail:
     def frames_from(self, offset: int) -> list[bytes]:
         """Return every frame whose base is at or above `offset`."""
         return [
-            f.frame
-            for f in self._frames[bisect_left(self._base_offsets, offset, self._first_index) :]
+            tail_frame.frame
+            for tail_frame in self._frames[
+                bisect_left(self._base_offsets, offset, self._first_index) :
+            ]
         ]
 
     def drop_oldest(self, frame: TailFrame) -> None:

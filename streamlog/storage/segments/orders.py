@@ -159,7 +159,10 @@ class CleaningOrder:
             compact_below=self.compact_below,
             required_below=self.required_below,
             tombstones_below=self.tombstones_below,
-            marks=[storage_pb2.CleaningMark(offset=at, since_ms=ms) for at, ms in self.marks],
+            marks=[
+                storage_pb2.CleaningMark(offset=offset, since_ms=since_ms)
+                for offset, since_ms in self.marks
+            ],
             erasure_salt=self.erasure.salt if self.erasure else b"",
             erased_digests=sorted(self.erasure.digests) if self.erasure else (),
             tier=self.tier.to_proto() if self.tier else None,
@@ -190,21 +193,25 @@ NO_ORDER: Final = CleaningOrder()
 """The order that is in force before the first one. It asks for nothing."""
 
 
-def cleaning_order_in_frame(header: BatchHeader, buffer: bytes, at: int) -> CleaningOrder | None:
-    """Return the cleaning order in the validated frame at byte `at`, or None if the frame holds none."""
+def cleaning_order_in_frame(
+    header: BatchHeader, buffer: bytes, byte_position: int
+) -> CleaningOrder | None:
+    """Return the cleaning order in the validated frame at byte `byte_position`, or None if the frame holds none."""
     if not header.control:
         return None
-    record = batch_pb2.ControlRecord.FromString(header.payload(buffer, at))
+    record = batch_pb2.ControlRecord.FromString(header.payload(buffer, byte_position))
     is_order = record.type == batch_pb2.CONTROL_TYPE_CLEANING_ORDER
     return CleaningOrder.decode(record.body) if is_order else None
 
 
 def split_at_segment_starts(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
     """Return slices of the frames, split before each frame that must begin a new segment."""
-    cuts = [
-        at for at in range(1, len(frames)) if entries[at].control and must_begin_segment(frames[at])
+    split_indexes = [
+        index
+        for index in range(1, len(frames))
+        if entries[index].control and must_begin_segment(frames[index])
     ]
-    return [slice(begin, end) for begin, end in pairwise([0, *cuts, len(frames)])]
+    return [slice(begin, end) for begin, end in pairwise([0, *split_indexes, len(frames)])]
 
 
 def must_begin_segment(frame: bytes) -> bool:
@@ -229,7 +236,11 @@ def pending_tier_erasures(orders: Sequence[CleaningOrder]) -> list[CleaningOrder
     """Return the cleaning orders whose erased keys have yet to be removed from the object store."""
     if not orders or (tier := orders[-1].tier) is None:
         return []
-    return [o for o in orders if o.erasure and o.tier and o.position > tier.erased_through]
+    return [
+        order
+        for order in orders
+        if order.erasure and order.tier and order.position > tier.erased_through
+    ]
 
 
 class LogsToClean:
@@ -251,7 +262,7 @@ class LogsToClean:
 
     def take_all(self) -> dict[GroupId, float]:
         """Remove and return all listed logs, each with the monotonic time at which it was first added."""
-        taken = self.since_ms
+        since_ms_by_group = self.since_ms
         self.since_ms = {}
         self._log_added.clear()
-        return taken
+        return since_ms_by_group

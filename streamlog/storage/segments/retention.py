@@ -54,15 +54,15 @@ def first_retained_offset(
         policy: the retention limits.
         now_ms: the time in Unix milliseconds.
     """
-    left_bytes = sum(segment.size_bytes for segment in segments)
-    for segment, following in itertools.pairwise(segments):
+    remaining_bytes = sum(segment.size_bytes for segment in segments)
+    for segment, next_segment in itertools.pairwise(segments):
         newest_ms = segment.max_timestamp_ms
         if newest_ms == NO_TIMESTAMP or newest_ms > now_ms:
-            newest_ms = following.created_at_ms
-        left_bytes -= segment.size_bytes
-        too_old = policy.age_ms != UNLIMITED and newest_ms < now_ms - policy.age_ms
-        too_much = policy.size_bytes != UNLIMITED and left_bytes >= policy.size_bytes
-        if not (too_old or too_much):
+            newest_ms = next_segment.created_at_ms
+        remaining_bytes -= segment.size_bytes
+        is_too_old = policy.age_ms != UNLIMITED and newest_ms < now_ms - policy.age_ms
+        is_over_size_limit = policy.size_bytes != UNLIMITED and remaining_bytes >= policy.size_bytes
+        if not (is_too_old or is_over_size_limit):
             break
         start = max(start, segment.end)
     return start

@@ -40,9 +40,11 @@ class SavedLogStates:
 
     def truncate(self, end: int) -> None:
         """Discard the queued log states and `.state` files above `end`, after a truncation there."""
-        for above in [e for e in (*self._unsaved_states, *self._saved) if e > end]:
-            self._unsaved_states.pop(above, None)
-            self._discard(above)
+        for discarded_end in [
+            state_end for state_end in (*self._unsaved_states, *self._saved) if state_end > end
+        ]:
+            self._unsaved_states.pop(discarded_end, None)
+            self._discard(discarded_end)
 
     async def save(self, end: int, content: bytes) -> None:
         """Durably write a serialized log state to the `.state` file for `end`. Raises OSError."""
@@ -68,25 +70,29 @@ class SavedLogStates:
             self._unsaved_states or {}
         )  # A dict that was emptied keeps its former size.
 
-    async def load_newest(self, first: int, last: int) -> tuple[LogState, int] | None:
+    async def load_newest(self, lowest_end: int, highest_end: int) -> tuple[LogState, int] | None:
         """Return the newest readable log state whose end offset is in [first, last], with that offset.
 
         Return None if there is no such state. Raises UnknownVersion or OSError.
         """
         for end in sorted({*self._saved, *self._unsaved_states}, reverse=True):
-            if first <= end <= last:
+            if lowest_end <= end <= highest_end:
                 state = await self._load(end)
                 if state is not None:
                     return state, end
         return None
 
-    async def delete_below(self, first: int, former_start: int) -> None:
+    async def delete_below(self, first_base: int, former_start: int) -> None:
         """Remove the `.state` files that are no longer needed after the log's start has moved.
 
-        Those are the files below `first` or below `former_start`, except the file at `first`. Raises
+        Those are the files below `first_base` or below `former_start`, except the file at `first_base`. Raises
         OSError.
         """
-        for end in [e for e in self._saved if e < first or first < e < former_start]:
+        for end in [
+            state_end
+            for state_end in self._saved
+            if state_end < first_base or first_base < state_end < former_start
+        ]:
             self._saved.pop(end, None)
             await self._directory.remove(file_name(end, STATE_SUFFIX))
 
@@ -96,9 +102,9 @@ class SavedLogStates:
 
     async def _load(self, end: int) -> LogState | None:
         """Return the state that ends at `end`, or None if its file is missing or damaged."""
-        frozen = self._unsaved_states.get(end)
-        if frozen is not None:
-            return thaw_log_state(frozen)
+        frozen_state = self._unsaved_states.get(end)
+        if frozen_state is not None:
+            return thaw_log_state(frozen_state)
         directory = self._directory
         path = directory.path_of(end, STATE_SUFFIX)
         try:
@@ -107,9 +113,9 @@ class SavedLogStates:
             )
             if content is None:
                 return None
-            state, found = restore_log_state(content, path)
+            state, stored_end = restore_log_state(content, path)
         except UnknownVersion:
             raise
         except DamagedFile:
             return None
-        return state if found == end else None
+        return state if stored_end == end else None

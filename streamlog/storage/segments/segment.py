@@ -134,7 +134,7 @@ class Segment:
         base: int,
         end: int,
         position: int | None,
-        visit: Callable[[BatchHeader, bytes], object],
+        on_frame: Callable[[BatchHeader, bytes], object],
     ) -> Segment:
         """Open a segment and check its frames up to `end`. Later bytes are cut off before any write.
 
@@ -142,24 +142,24 @@ class Segment:
         Raises the same errors as `scan_segment`.
         """
         async with directory.resources.files.use_file(directory.path_of(base)) as file:
-            scanned = await scan_segment(
+            scanned_segment = await scan_segment(
                 file,
                 directory.identity,
                 base,
                 interval=directory.settings().index_interval_bytes,
                 stop_offset=end,
                 stop_position=position,
-                visit=visit,
+                visit=on_frame,
             )
-            size = await file.size()
+            size_bytes = await file.size()
         segment = cls(
             directory,
             base,
-            scanned.end,
-            scanned.position,
-            scanned.info.created_at_ms,
-            scanned.index,
-            file_bytes=size,
+            scanned_segment.end,
+            scanned_segment.position,
+            scanned_segment.info.created_at_ms,
+            scanned_segment.index,
+            file_bytes=size_bytes,
         )
         if position is None:
             segment.seal()
@@ -278,13 +278,13 @@ class Segment:
         directory = self.directory
         truncations_before = directory.truncations
         index = await self._load_saved_index() if self.index_saved else None
-        saved = index is not None
+        was_index_saved = index is not None
         if index is None:
             index = await self._rebuild_index()
         if directory.truncations != truncations_before or self.index is not None or index is None:
             return
         self.index = index
-        self.index_saved = saved
+        self.index_saved = was_index_saved
         if not self.is_size_known:
             self.size = index.positions[-1]
             self.is_size_known = True
@@ -293,18 +293,22 @@ class Segment:
 
     # Truncation.
 
-    def truncate(self, end: int, first: TailFrame | None) -> None:
+    def truncate(self, end: int, first_dropped_frame: TailFrame | None) -> None:
         """Drop the frames from `end` on, in memory.
 
-        `first` is the first dropped frame. If it is None, the byte position is unknown and
+        `first_dropped_frame` is the first dropped frame. If it is None, the byte position is unknown and
         `load_index` finds it in the file.
         """
         self._mark_index_for_removal()
         if self.base == end:
             self._reset_to_empty()
-        elif first is not None and self.index is not None:
-            self.index.undo(first.position, first.open_crc_before, first.max_timestamp_before)
-            self.end, self.size, self.sealed = end, first.position, False
+        elif first_dropped_frame is not None and self.index is not None:
+            self.index.undo(
+                first_dropped_frame.position,
+                first_dropped_frame.open_crc_before,
+                first_dropped_frame.max_timestamp_before,
+            )
+            self.end, self.size, self.sealed = end, first_dropped_frame.position, False
         else:
             self.end = end
             self.sealed = True
@@ -343,22 +347,22 @@ class Segment:
         file = await disk.open(self._repair_copy_path, create=True)
         try:
             await file.write(0, [self._encode_header()])
-            position = SEGMENT_INFO_BYTES
-            at = self.base
-            while at < self.end:
-                entries, frames = await fetch(Position(at), Position(self.end))
-                self._check_fetched_entries(entries, at)
-                await file.write(position, [frames])
-                position += len(frames)
-                at = entries[-1].end
-                if position > SEGMENT_FILE_BYTES_MAX:
+            byte_position = SEGMENT_INFO_BYTES
+            log_position = self.base
+            while log_position < self.end:
+                entries, frames = await fetch(Position(log_position), Position(self.end))
+                self._check_fetched_entries(entries, log_position)
+                await file.write(byte_position, [frames])
+                byte_position += len(frames)
+                log_position = entries[-1].end
+                if byte_position > SEGMENT_FILE_BYTES_MAX:
                     raise self._copy_mismatch_error(f"has more than {SEGMENT_FILE_BYTES_MAX} bytes")
-            if at != self.end:
-                raise self._copy_mismatch_error(f"ends at {at}")
+            if log_position != self.end:
+                raise self._copy_mismatch_error(f"ends at {log_position}")
             await file.sync()
         finally:
             await file.close()
-        return position
+        return byte_position
 
     async def replace_with_repair_copy(self, size: int) -> None:
         """Replace the segment's file with the copy that `download_repair_copy` has downloaded. Raises OSError.
@@ -453,7 +457,7 @@ class Segment:
         path = directory.path_of(self.base)
         try:
             async with directory.resources.files.use_file(path) as file:
-                scanned = await scan_segment(
+                scanned_segment = await scan_segment(
                     file,
                     directory.identity,
                     self.base,
@@ -469,35 +473,37 @@ class Segment:
             if isinstance(error, OSError) and error.errno not in _DATA_LOSS_ERRNOS:
                 raise
             raise self._report_damage(path, str(error)) from error
-        scanned.index.seal(scanned.end, scanned.position)
-        return scanned.index
+        scanned_segment.index.seal(scanned_segment.end, scanned_segment.position)
+        return scanned_segment.index
 
     def _extract_frames(
         self, plan: ReadPlan, data: bytes, start: int, end: int, max_bytes: int
     ) -> bytes:
-        check_place = self.directory.check_frame_identity
+        check_identity = self.directory.check_frame_identity
         try:
-            return extract_frames(plan, data, start, end, max_bytes, check_place)
+            return extract_frames(plan, data, start, end, max_bytes, check_identity)
         except CorruptFrame as error:
-            where = f"{self.directory.path_of(self.base)} byte {plan.position + error.position}"
-            damage = self._report_damage(where, error.detail)
+            location = f"{self.directory.path_of(self.base)} byte {plan.position + error.position}"
+            damage = self._report_damage(location, error.detail)
             if frames := extract_frames_before_damage(
-                plan, data, start, end, max_bytes, check_place
+                plan, data, start, end, max_bytes, check_identity
             ):
                 return frames
             raise damage from error
 
-    def _report_damage(self, where: str, detail: str) -> LogCorrupt:
-        return self.directory.report_damage(self.base, self.end, where, detail)
+    def _report_damage(self, location: str, detail: str) -> LogCorrupt:
+        return self.directory.report_damage(self.base, self.end, location, detail)
 
     @property
     def _repair_copy_path(self) -> str:
         """The path of the temporary file that `download_repair_copy` writes. Recovery removes such files."""
         return f"{self.directory.path_of(self.base)}.{TEMPORARY_SUFFIX}"
 
-    def _check_fetched_entries(self, entries: tuple[EntryMeta, ...], at: int) -> None:
-        if not entries or entries[0].base != at or entries[-1].end > self.end:
-            raise self._copy_mismatch_error(f"brought {len(entries)} entries for log position {at}")
+    def _check_fetched_entries(self, entries: tuple[EntryMeta, ...], log_position: int) -> None:
+        if not entries or entries[0].base != log_position or entries[-1].end > self.end:
+            raise self._copy_mismatch_error(
+                f"brought {len(entries)} entries for log position {log_position}"
+            )
         for entry in entries:
             if not self.directory.term_matches_at(entry.base, entry.term):
                 raise self._copy_mismatch_error(

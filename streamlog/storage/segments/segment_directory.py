@@ -96,8 +96,8 @@ class SegmentDirectory:
         """
         base, _ = header.raft_positions()
         if not self.term_matches_at(base, header.term):
-            known = self.state.term_of(base)
-            raise CorruptFrame(position, f"is of term {header.term}, not {known}")
+            expected_term = self.state.term_of(base)
+            raise CorruptFrame(position, f"is of term {header.term}, not {expected_term}")
 
     def check_frame_identity(self, header: BatchHeader, base: int, position: int) -> None:
         """Raise CorruptFrame unless the frame is of this log, begins at `base` and has the right term.
@@ -107,7 +107,7 @@ class SegmentDirectory:
         check_frame_belongs_to_log(header, self.identity, base, position)
         self.check_term(header, position)
 
-    def report_damage(self, base: int, end: int, where: str, detail: str) -> LogCorrupt:
+    def report_damage(self, base: int, end: int, location: str, detail: str) -> LogCorrupt:
         """Report the segment [base, end) for repair, and return the error for the failed read.
 
         Nothing is reported if the log has meanwhile been closed, because it was deleted or
@@ -117,7 +117,12 @@ class SegmentDirectory:
         if not self.closed:
             self.resources.damage.report(
                 DamagedLogRange(
-                    group_id, Position(base), Position(end), where, detail, slot_bits=self.slot_bits
+                    group_id,
+                    Position(base),
+                    Position(end),
+                    location,
+                    detail,
+                    slot_bits=self.slot_bits,
                 )
             )
-        return LogCorrupt(group_id, where, detail)
+        return LogCorrupt(group_id, location, detail)

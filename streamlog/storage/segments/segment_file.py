@@ -80,9 +80,11 @@ class SegmentInfo:
             self.base_offset,
             self.created_at_ms,
         )
-        fields = [part for pair in zip(_REST_TAGS, values, strict=True) for part in pair]
-        rest = _REST.pack(*fields)
-        return _HEAD.pack(*_HEAD_TAGS, google_crc32c.value(rest)) + rest
+        fields = [
+            part for tag_and_value in zip(_REST_TAGS, values, strict=True) for part in tag_and_value
+        ]
+        packed_fields = _REST.pack(*fields)
+        return _HEAD.pack(*_HEAD_TAGS, google_crc32c.value(packed_fields)) + packed_fields
 
 
 @value_object
@@ -119,11 +121,22 @@ def decode_segment_info(path: str, data: bytes) -> SegmentInfo:
     fields = _REST.unpack_from(data, _CHECKED_FROM)
     if fields[::2] != _REST_TAGS:
         raise DamagedFile(path, "the segment's head has other tags")
-    version, high, low, topic_id, partition, group_id, base_offset, created = fields[1::2]
+    (
+        version,
+        cluster_id_high,
+        cluster_id_low,
+        topic_id,
+        partition,
+        group_id,
+        base_offset,
+        created_at_ms,
+    ) = fields[1::2]
     if version > SEGMENT_FORMAT_VERSION:
         raise UnknownVersion(path, version, SEGMENT_FORMAT_VERSION)
-    identity = SegmentIdentity(join_128_bits(high, low), topic_id, partition, GroupId(group_id))
-    return SegmentInfo(identity, base_offset, created)
+    identity = SegmentIdentity(
+        join_128_bits(cluster_id_high, cluster_id_low), topic_id, partition, GroupId(group_id)
+    )
+    return SegmentInfo(identity, base_offset, created_at_ms)
 
 
 def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base: int) -> None:
@@ -143,8 +156,8 @@ def check_frame_belongs_to_log(
     """
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
         raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
-    if (found := header.raft_positions()[0]) != base:
-        raise CorruptFrame(position, f"the batch begins at log position {found}, not {base}")
+    if (actual_base := header.raft_positions()[0]) != base:
+        raise CorruptFrame(position, f"the batch begins at log position {actual_base}, not {base}")
 
 
 def file_name(offset: int, suffix: str) -> str:

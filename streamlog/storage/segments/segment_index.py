@@ -102,8 +102,11 @@ class SegmentIndex:
 
         `timestamp_ms` is the largest timestamp in the frame, or None if the frame has no records.
         """
-        begun = self.positions[-1]
-        if position != begun and position - begun + len(frame) > self._interval_bytes:
+        range_start_position = self.positions[-1]
+        if (
+            position != range_start_position
+            and position - range_start_position + len(frame) > self._interval_bytes
+        ):
             self._close_range(base, position)
         if len(frame) > self._interval_bytes:
             self.last_range_crc = extend_checksum(self.last_range_crc, frame)
@@ -156,8 +159,8 @@ class SegmentIndex:
 
         Return None if all records of the segment are older.
         """
-        found = bisect_left(self.timestamps, timestamp_ms)
-        return self.time_offsets[found] if found < len(self.time_offsets) else None
+        index = bisect_left(self.timestamps, timestamp_ms)
+        return self.time_offsets[index] if index < len(self.time_offsets) else None
 
     def encode_offset_index(self) -> bytes:
         """Return the content of a sealed segment's `.index` file."""
@@ -203,22 +206,33 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
     Raises DamagedFile, which names `path`.
     """
-    head = decode_index_header(path, offsets)
-    time_head = decode_index_header(path, times)
-    n = head.entry_count
-    m = time_head.entry_count
-    at = INDEX_HEAD_BYTES
-    if len(offsets) != at + 16 * n or len(times) != at + 16 * m or n == 0:
-        raise DamagedFile(path, f"{len(offsets)} and {len(times)} bytes for {n} and {m} entries")
-    if replace(head, entry_count=0) != replace(time_head, entry_count=0):
-        raise DamagedFile(path, f"the two indexes are of different moments: {head}, {time_head}")
-    index = SegmentIndex(head.base, 0, 0, interval)
-    index.offsets = _decode_column("Q", offsets[at : at + 8 * n])
-    index.positions = _decode_column("I", offsets[at + 8 * n : at + 12 * n])
-    index.crcs = _decode_column("I", offsets[at + 12 * n :])
-    index.timestamps = _decode_column("q", times[at : at + 8 * m])
-    index.time_offsets = _decode_column("Q", times[at + 8 * m :])
-    index.max_timestamp_ms = head.max_timestamp_ms
+    header = decode_index_header(path, offsets)
+    time_header = decode_index_header(path, times)
+    offset_count = header.entry_count
+    timestamp_count = time_header.entry_count
+    header_bytes = INDEX_HEAD_BYTES
+    if (
+        len(offsets) != header_bytes + 16 * offset_count
+        or len(times) != header_bytes + 16 * timestamp_count
+        or offset_count == 0
+    ):
+        raise DamagedFile(
+            path,
+            f"{len(offsets)} and {len(times)} bytes for {offset_count} and {timestamp_count} entries",
+        )
+    if replace(header, entry_count=0) != replace(time_header, entry_count=0):
+        raise DamagedFile(
+            path, f"the two indexes are of different moments: {header}, {time_header}"
+        )
+    index = SegmentIndex(header.base, 0, 0, interval)
+    index.offsets = _decode_column("Q", offsets[header_bytes : header_bytes + 8 * offset_count])
+    index.positions = _decode_column(
+        "I", offsets[header_bytes + 8 * offset_count : header_bytes + 12 * offset_count]
+    )
+    index.crcs = _decode_column("I", offsets[header_bytes + 12 * offset_count :])
+    index.timestamps = _decode_column("q", times[header_bytes : header_bytes + 8 * timestamp_count])
+    index.time_offsets = _decode_column("Q", times[header_bytes + 8 * timestamp_count :])
+    index.max_timestamp_ms = header.max_timestamp_ms
     index.sealed = True
     return index
 

@@ -202,20 +202,20 @@ class SegmentLog:
         remove the same files of deleted records. TRIM_SEGMENTS_MAX limits the number of such segments.
         A new segment also begins if `orders.must_begin_segment` is true for the first frame.
         """
-        total = sum(map(len, frames))
+        total_bytes = sum(map(len, frames))
         moves_start = bool(entries) and entries[0].control and must_begin_segment(frames[0])
         for entry in entries:
             if entry.log_start is not None and self._reserve_segment_roll_for_trim(entry.log_start):
                 moves_start = True
-        if self._must_roll(total, moves_start):
+        if self._must_roll(total_bytes, moves_start):
             self.roll()
-        active = self.segments[-1]
+        active_segment = self.segments[-1]
         state = self.directory.state
         tail = self.tail
-        index = active.index
+        index = active_segment.index
         assert index is not None
-        begin = active.size
-        if begin + total > SEGMENT_FILE_BYTES_MAX:
+        start_byte_position = active_segment.size
+        if start_byte_position + total_bytes > SEGMENT_FILE_BYTES_MAX:
             raise_violation("a segment stays below 2 GiB")
         for frame, entry in zip(frames, entries, strict=True):
             header = entry.parsed
@@ -223,7 +223,7 @@ class SegmentLog:
                 header = read_header(frame)
             base, end = header.raft_positions()
             if not (
-                base == active.end == entry.base
+                base == active_segment.end == entry.base
                 and end == entry.end
                 and header.term == entry.term
                 and header.frame_bytes == len(frame)
@@ -231,13 +231,13 @@ class SegmentLog:
                 raise_violation(
                     "appended frames connect to the end and are what their metas say",
                     base=base,
-                    end=active.end,
+                    end=active_segment.end,
                     entry=entry,
                 )
             tail.push(
                 TailFrame(
-                    active.base,
-                    active.size,
+                    active_segment.base,
+                    active_segment.size,
                     base,
                     end,
                     frame,
@@ -246,19 +246,19 @@ class SegmentLog:
                     state.apply(header, frame),
                 )
             )
-            active.append(header, frame, end)
+            active_segment.append(header, frame, end)
         if entries:
             self._appended_end = LogPosition(entries[-1].term, entries[-1].end)
-        return SegmentLocation(Position(active.base), begin, total)
+        return SegmentLocation(Position(active_segment.base), start_byte_position, total_bytes)
 
     def roll(self) -> None:
         """Close the active segment, which must not be empty, and begin a new one."""
-        active = self.active
-        active.seal()
-        frozen = self.state.freeze(active.end)
-        if frozen is not None:
-            self.saved_states.add(frozen)
-        self.begin_segment(active.end)
+        active_segment = self.active
+        active_segment.seal()
+        frozen_state = self.state.freeze(active_segment.end)
+        if frozen_state is not None:
+            self.saved_states.add(frozen_state)
+        self.begin_segment(active_segment.end)
 
     def begin_segment(self, base: int) -> None:
         """Begin an empty active segment."""
@@ -287,17 +287,17 @@ class SegmentLog:
         ends.append(self.active.end)
         return True
 
-    def _must_roll(self, size: int, moves_start: bool) -> bool:
-        active = self.segments[-1]
-        if active.end == active.base:
+    def _must_roll(self, size_bytes: int, moves_start: bool) -> bool:
+        active_segment = self.segments[-1]
+        if active_segment.end == active_segment.base:
             return False
         if moves_start:
             return True
         settings = self.directory.settings()
-        if active.size + size > settings.segment_bytes:
+        if active_segment.size + size_bytes > settings.segment_bytes:
             return True
         now_ms = self.directory.resources.clock.wall_ms()
-        return now_ms - active.created_at_ms >= settings.segment_age_ms
+        return now_ms - active_segment.created_at_ms >= settings.segment_age_ms
 
     # Truncation.
 
@@ -316,11 +316,13 @@ class SegmentLog:
         self._appended_end = None
         self._may_need_file_truncation = True
         self._write_end_offset = min(self._write_end_offset, end)
-        removed = self.tail.pop_from(end)
-        for frame in removed:
+        removed_frames = self.tail.pop_from(end)
+        for frame in removed_frames:
             self.state.undo(frame.undo)
-        first = removed[-1] if removed and removed[-1].base == end else None
-        if first is None:
+        first_dropped_frame = (
+            removed_frames[-1] if removed_frames and removed_frames[-1].base == end else None
+        )
+        if first_dropped_frame is None:
             self.state.forget()
         self.state.truncate(end)
         self.state.forget_aborted_below(self.start.end)
@@ -328,22 +330,23 @@ class SegmentLog:
         while self.active.base > end:
             self.segments.pop().mark_files_for_removal()
             self._segment_base_offsets.pop()
-        cut = self.active
-        cut.truncate(end, first)
-        if cut.is_size_known:
-            place = self._checkpoint_at_end()
+        truncated_segment = self.active
+        truncated_segment.truncate(end, first_dropped_frame)
+        if truncated_segment.is_size_known:
+            truncation_point = self._checkpoint_at_end()
         else:
             self.begin_segment(end)
-            place = SegmentCheckpoint(self.position_at(end), end, 0)
+            truncation_point = SegmentCheckpoint(self.position_at(end), end, 0)
         if self._lowest_truncation is None or end < self._lowest_truncation.end.end:
-            self._lowest_truncation = place
+            self._lowest_truncation = truncation_point
 
     @property
     def needs_cut(self) -> bool:
         """Whether a truncation has yet to be applied to the files, by `cut_files`, before a write."""
         if self._may_need_file_truncation:
             self._may_need_file_truncation = any(
-                s.pending_cut_bytes is not None or not s.is_size_known for s in self.segments
+                segment.pending_cut_bytes is not None or not segment.is_size_known
+                for segment in self.segments
             )
         return (
             self._may_need_file_truncation
@@ -360,13 +363,17 @@ class SegmentLog:
         """
         self._is_first_file_truncation = False
         truncations_before = self.directory.truncations
-        cuts = [(s, s.pending_cut_bytes) for s in self.segments if s.pending_cut_bytes is not None]
-        inexact = [s for s in self.segments if not s.is_size_known]
+        cuts = [
+            (segment, segment.pending_cut_bytes)
+            for segment in self.segments
+            if segment.pending_cut_bytes is not None
+        ]
+        unknown_size_segments = [segment for segment in self.segments if not segment.is_size_known]
         for name in list(self.directory.obsolete_files):
             await self.directory.remove(name)
-        for segment, size in cuts:
-            await segment.truncate_file(size)
-        for segment in inexact:
+        for segment, size_bytes in cuts:
+            await segment.truncate_file(size_bytes)
+        for segment in unknown_size_segments:
             while self.directory.truncations == truncations_before and not segment.is_size_known:
                 await segment.load_index()
             if (
@@ -382,9 +389,11 @@ class SegmentLog:
         directory = self.directory
         if directory.truncations != truncations_before:
             return
-        first = self.tail.oldest_unwritten_frame
+        first_unwritten_frame = self.tail.oldest_unwritten_frame
         try:
-            state, end = await self.state_at(first.base if first is not None else self.active.end)
+            state, end = await self.state_at(
+                first_unwritten_frame.base if first_unwritten_frame is not None else self.active.end
+            )
         except (OffsetOutOfRange, LogCorrupt):
             if directory.truncations != truncations_before:
                 return
@@ -392,8 +401,8 @@ class SegmentLog:
         if directory.truncations != truncations_before:
             return
         for frame in self.tail.frames_from(end):
-            for at, header in iterate_frames(frame):
-                state.apply(header, frame, at)
+            for byte_position, header in iterate_frames(frame):
+                state.apply(header, frame, byte_position)
         self.state.adopt(state)
         self.state.forget_aborted_below(self.start.end)
 
@@ -443,8 +452,8 @@ class SegmentLog:
         for segment in self.segments[:-1]:
             if segment.index_saved or segment.index is None or not segment.is_size_known:
                 continue
-            first = self.tail.oldest_unwritten_frame
-            if first is not None and segment.end > first.base:
+            first_unwritten_frame = self.tail.oldest_unwritten_frame
+            if first_unwritten_frame is not None and segment.end > first_unwritten_frame.base:
                 break  # It rolled meanwhile. An index is saved only after its segment is written.
             await segment.save_index()
             if not segment.index_saved:
@@ -452,9 +461,11 @@ class SegmentLog:
 
     def _checkpoint_at_end(self) -> SegmentCheckpoint:
         """Return the log's current end, with its segment and byte position, as a `SegmentCheckpoint`."""
-        active = self.active
-        has_file = active.end > active.base or active.file_bytes > 0
-        return SegmentCheckpoint(self.end, Position(active.base), active.size if has_file else 0)
+        active_segment = self.active
+        has_file = active_segment.end > active_segment.base or active_segment.file_bytes > 0
+        return SegmentCheckpoint(
+            self.end, Position(active_segment.base), active_segment.size if has_file else 0
+        )
 
     # Reading.
 
@@ -495,23 +506,23 @@ class SegmentLog:
         below_start: bool = False,
     ) -> bytes:
         while True:
-            first = self.segments[0].base if below_start else self.start.end
-            limit = self._check_range(start, end, first)
+            lowest_position = self.segments[0].base if below_start else self.start.end
+            limit = self._check_range(start, end, lowest_position)
             if start >= limit:
                 return b""
             first_in_memory = self.tail.first if from_memory else self.tail.oldest_unwritten_frame
             if first_in_memory is not None and start >= first_in_memory.base:
                 return self._read_from_tail(start, limit, max_bytes) if from_memory else b""
             segment = self.segment_of(start)
-            found = await segment.read(
+            frames = await segment.read(
                 start, limit, max_bytes, _readable_file_end(segment, first_in_memory)
             )
-            if found is not None:
-                return found
+            if frames is not None:
+                return frames
 
-    def _check_range(self, start: Position, end: Position, first: int) -> Position:
+    def _check_range(self, start: Position, end: Position, lowest_position: int) -> Position:
         log_end = Position(self.segments[-1].end)
-        if not first <= start <= log_end:
+        if not lowest_position <= start <= log_end:
             raise OffsetOutOfRange(start, self.start.end, log_end)
         return min(end, log_end)
 
@@ -533,15 +544,17 @@ class SegmentLog:
         for segment in list(self.segments):
             if segment.max_timestamp_ms is None:
                 await segment.load_index()
-            latest = segment.max_timestamp_ms
-            if latest is None:
+            max_timestamp_ms = segment.max_timestamp_ms
+            if max_timestamp_ms is None:
                 break  # It was truncated meanwhile. The next call checks it again.
-            extents.append(SegmentExtent(segment.end, segment.size, latest, segment.created_at_ms))
-        active = self.active
-        if not extents or extents[-1].end != active.end:
+            extents.append(
+                SegmentExtent(segment.end, segment.size, max_timestamp_ms, segment.created_at_ms)
+            )
+        active_segment = self.active
+        if not extents or extents[-1].end != active_segment.end:
             return []
         age_ms = self.directory.settings().segment_age_ms
-        if active.end > active.base and is_active_segment_due_to_roll(
+        if active_segment.end > active_segment.base and is_active_segment_due_to_roll(
             extents[-1], policy, age_ms, now_ms
         ):
             self.roll()
@@ -557,20 +570,23 @@ class SegmentLog:
         state, boundary = await self.state_at(min(start, self.active.end))
         if boundary <= self.start.end:
             return
-        frozen = state.freeze(boundary)
-        assert frozen is not None
-        start_state = frozen.serialize()
+        frozen_state = state.freeze(boundary)
+        assert frozen_state is not None
+        start_state = frozen_state.serialize()
         await self.saved_states.save(boundary, start_state)
         self.log_state_at_start = start_state
         former_start = self.start.end
         self.start = self.position_at(boundary)
         self.directory.truncations += 1
         self.state.forget_below(boundary)
-        dropped = [s for s in self.segments[:-1] if s.end <= boundary]
-        del self.segments[: len(dropped)], self._segment_base_offsets[: len(dropped)]
-        for segment in dropped:
+        dropped_segments = [segment for segment in self.segments[:-1] if segment.end <= boundary]
+        del (
+            self.segments[: len(dropped_segments)],
+            self._segment_base_offsets[: len(dropped_segments)],
+        )
+        for segment in dropped_segments:
             self.directory.resources.indexes.forget(segment)
-        for segment in dropped:
+        for segment in dropped_segments:
             await segment.delete()
         await self.saved_states.delete_below(self.segments[0].base, former_start)
 
@@ -592,11 +608,11 @@ class SegmentLog:
         The state is computed by loading the newest `.state` file below `offset`, and applying the later
         batches. Raises LogCorrupt or OffsetOutOfRange.
         """
-        first = self.segments[0].base
-        state, end = await self.saved_states.load_newest(first, offset) or (LogState(), 0)
-        if end < first and self.log_state_at_start and self.start.end <= offset:
+        first_base = self.segments[0].base
+        state, end = await self.saved_states.load_newest(first_base, offset) or (LogState(), 0)
+        if end < first_base and self.log_state_at_start and self.start.end <= offset:
             state, end = restore_log_state(self.log_state_at_start, "the log state of the start")
-        if end < first:
+        if end < first_base:
             raise LogCorrupt(
                 self.directory.identity.group_id,
                 self.directory.path,
@@ -608,10 +624,10 @@ class SegmentLog:
             )
             if not frames:
                 break
-            for at, header in iterate_frames(frames):
+            for byte_position, header in iterate_frames(frames):
                 if (frame_end := header.raft_positions()[1]) > offset:
                     return state, end
-                state.apply(header, frames, at)
+                state.apply(header, frames, byte_position)
                 end = frame_end
         return state, end
 

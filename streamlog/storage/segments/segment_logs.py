@@ -111,8 +111,14 @@ class SegmentLogFactory:
         if end >= durable.end.end:
             return durable
         names = await self.disk.list_directory(directory)
-        parsed = [found for found in map(parse_file_name, names) if found is not None]
-        bases = [base for base, kind in parsed if kind == SEGMENT_SUFFIX and base < end]
+        bases_and_suffixes = [
+            base_and_suffix
+            for base_and_suffix in map(parse_file_name, names)
+            if base_and_suffix is not None
+        ]
+        bases = [
+            base for base, suffix in bases_and_suffixes if suffix == SEGMENT_SUFFIX and base < end
+        ]
         if not bases:
             raise LogCorrupt(
                 creation.group_id, directory, f"no segment holds log position {end - 1}"
@@ -123,7 +129,7 @@ class SegmentLogFactory:
             f"{directory}/{file_name(base, SEGMENT_SUFFIX)}", writable=False
         )
         try:
-            scanned = await scan_segment(
+            scanned_segment = await scan_segment(
                 file,
                 self.identity(creation),
                 base,
@@ -136,7 +142,7 @@ class SegmentLogFactory:
         finally:
             await file.close()
         return SegmentCheckpoint(
-            LogPosition(Term(terms[-1]), end), Position(base), scanned.position
+            LogPosition(Term(terms[-1]), end), Position(base), scanned_segment.position
         )
 
 
@@ -179,7 +185,7 @@ def names_of_other_generations(names: Sequence[str], generation: int) -> list[st
     They are left from logs that a snapshot install has replaced, or from unfinished installs. `names`
     is the listing of the directory.
     """
-    found: list[str] = []
+    stale_names: list[str] = []
     for name in names:
         stem = (
             name.removesuffix(".snapshot")
@@ -187,9 +193,9 @@ def names_of_other_generations(names: Sequence[str], generation: int) -> list[st
             .removesuffix(HISTORY_SUFFIX)
         )
         try:
-            other = len(stem) == 8 and int(stem, 16) != generation
+            is_other_generation = len(stem) == 8 and int(stem, 16) != generation
         except ValueError:
             continue
-        if other or name.endswith(_INSTALLING_SUFFIX):
-            found.append(name)
-    return found
+        if is_other_generation or name.endswith(_INSTALLING_SUFFIX):
+            stale_names.append(name)
+    return stale_names

@@ -62,17 +62,34 @@ def plan_read(
     `readable_to` is the byte position up to which frames are in the file.
     """
     positions = index.positions
-    first = index.find_range(start)
-    begin = positions[first]
-    last = bisect_right(positions, min(begin + max_bytes, readable_to)) - 1
-    last = min(last, bisect_left(index.offsets, end))
-    if last <= first and first + 1 < len(positions) and positions[first + 1] <= readable_to:
-        last = first + 1
-    if last <= first:
-        return ReadPlan(begin, readable_to - begin, (), index.offsets[first], -1)
-    ranges = tuple((positions[k] - begin, index.crcs[k]) for k in range(first + 1, last + 1))
+    first_index = index.find_range(start)
+    start_byte_position = positions[first_index]
+    last_index = bisect_right(positions, min(start_byte_position + max_bytes, readable_to)) - 1
+    last_index = min(last_index, bisect_left(index.offsets, end))
+    if (
+        last_index <= first_index
+        and first_index + 1 < len(positions)
+        and positions[first_index + 1] <= readable_to
+    ):
+        last_index = first_index + 1
+    if last_index <= first_index:
+        return ReadPlan(
+            start_byte_position,
+            readable_to - start_byte_position,
+            (),
+            index.offsets[first_index],
+            -1,
+        )
+    ranges = tuple(
+        (positions[entry_index] - start_byte_position, index.crcs[entry_index])
+        for entry_index in range(first_index + 1, last_index + 1)
+    )
     return ReadPlan(
-        begin, positions[last] - begin, ranges, index.offsets[first], index.offsets[last]
+        start_byte_position,
+        positions[last_index] - start_byte_position,
+        ranges,
+        index.offsets[first_index],
+        index.offsets[last_index],
     )
 
 
@@ -90,14 +107,15 @@ def extract_frames(
     """
     if len(data) != plan.length:
         raise CorruptFrame(len(data), f"the file ends {plan.length - len(data)} bytes early")
-    at = 0
+    range_start = 0
     for range_end, checksum in plan.ranges:
-        found = checksum_of(data, at, range_end)
-        if found != checksum:
+        actual_checksum = checksum_of(data, range_start, range_end)
+        if actual_checksum != checksum:
             raise CorruptFrame(
-                at, f"CRC32C of {range_end - at} bytes is {found:#010x}, not {checksum:#010x}"
+                range_start,
+                f"CRC32C of {range_end - range_start} bytes is {actual_checksum:#010x}, not {checksum:#010x}",
             )
-        at = range_end
+        range_start = range_end
     if 0 <= plan.end_offset <= end and len(data) <= max_bytes:
         return data if plan.first_offset == start else _drop_frames_before(data, start)
     if not plan.ranges:
@@ -127,39 +145,41 @@ def _check_each_frame(
     data: bytes, offset: int, end: int, check_identity: FrameIdentityCheck
 ) -> bytes:
     """Check frames one by one and return those below `end`. The first must begin at `offset`."""
-    at = 0
-    while at < len(data) and offset < end:
-        header = read_header(data, at)
-        check_frame(data, at, header)
-        check_identity(header, offset, at)
+    byte_position = 0
+    while byte_position < len(data) and offset < end:
+        header = read_header(data, byte_position)
+        check_frame(data, byte_position, header)
+        check_identity(header, offset, byte_position)
         _, offset = header.raft_positions()
-        at += header.frame_bytes
-    return data[:at]
+        byte_position += header.frame_bytes
+    return data[:byte_position]
 
 
 def _drop_frames_before(data: bytes, start: int) -> bytes:
     """Drop the frames before the one that holds `start`, without walking the others."""
-    at = 0
-    while at < len(data):
-        length, _, frame_end = read_size_and_positions(data, at)
+    byte_position = 0
+    while byte_position < len(data):
+        length, _, frame_end = read_size_and_positions(data, byte_position)
         if frame_end > start:
-            return data[at:]
-        at += length
-    raise CorruptFrame(at, f"no frame holds offset {start}")
+            return data[byte_position:]
+        byte_position += length
+    raise CorruptFrame(byte_position, f"no frame holds offset {start}")
 
 
 def _select_frames(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
     """Return the frames from the one that holds `start` up to `end`, limited to about `max_bytes`."""
-    begin = -1
-    at = 0
-    size = len(data)
-    while at < size:
-        length, base, frame_end = read_size_and_positions(data, at)
-        if base >= end or (begin >= 0 and at + length - begin > max_bytes):
+    first_frame_position = -1
+    byte_position = 0
+    size_bytes = len(data)
+    while byte_position < size_bytes:
+        length, base, frame_end = read_size_and_positions(data, byte_position)
+        if base >= end or (
+            first_frame_position >= 0 and byte_position + length - first_frame_position > max_bytes
+        ):
             break
-        if frame_end > start and begin < 0:
-            begin = at
-        at += length
-    if begin < 0 or at > size:
-        raise CorruptFrame(at, f"no frame holds log position {start}")
-    return data[begin:at]
+        if frame_end > start and first_frame_position < 0:
+            first_frame_position = byte_position
+        byte_position += length
+    if first_frame_position < 0 or byte_position > size_bytes:
+        raise CorruptFrame(byte_position, f"no frame holds log position {start}")
+    return data[first_frame_position:byte_position]

@@ -65,13 +65,13 @@ class IndexCache:
         if key in self._segments_with_sizes:
             self._segments_with_sizes.move_to_end(key)
             return
-        size = segment.index.size_bytes
-        self._segments_with_sizes[key] = (segment, size)
-        self.used_bytes += size
+        size_bytes = segment.index.size_bytes
+        self._segments_with_sizes[key] = (segment, size_bytes)
+        self.used_bytes += size_bytes
         while self.used_bytes > self.limit_bytes and len(self._segments_with_sizes) > 1:
-            _, (oldest, freed) = self._segments_with_sizes.popitem(last=False)
-            self.used_bytes -= freed
-            oldest.index = None
+            _, (oldest_segment, freed_bytes) = self._segments_with_sizes.popitem(last=False)
+            self.used_bytes -= freed_bytes
+            oldest_segment.index = None
 
     def forget(self, segment: IndexedSegment) -> None:
         """Stop tracking a segment's index, because the segment was removed or its index has changed."""

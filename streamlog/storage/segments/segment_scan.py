@@ -74,37 +74,54 @@ async def scan_segment(
     info_crc = google_crc32c.value(chunk[:SEGMENT_INFO_BYTES])
     index = SegmentIndex(base, SEGMENT_INFO_BYTES, info_crc, interval)
     end = base
-    begin = 0
-    at = SEGMENT_INFO_BYTES
+    chunk_start = 0
+    position_in_chunk = SEGMENT_INFO_BYTES
     try:
-        while end < stop_offset and (stop_position is None or begin + at < stop_position):
-            length = frame_length(chunk, at) if at < len(chunk) else None
-            if length is None or at + length > len(chunk):
-                wanted = max(SCAN_CHUNK_BYTES, (length or 0) + PREFIX_BYTES)
-                begin, at, rest = begin + at, 0, len(chunk) - at
-                chunk = await file.read(begin, wanted)
-                if len(chunk) <= rest and (length is None or length > len(chunk)):
+        while end < stop_offset and (
+            stop_position is None or chunk_start + position_in_chunk < stop_position
+        ):
+            length = (
+                frame_length(chunk, position_in_chunk) if position_in_chunk < len(chunk) else None
+            )
+            if length is None or position_in_chunk + length > len(chunk):
+                read_bytes = max(SCAN_CHUNK_BYTES, (length or 0) + PREFIX_BYTES)
+                chunk_start, position_in_chunk, unparsed_bytes = (
+                    chunk_start + position_in_chunk,
+                    0,
+                    len(chunk) - position_in_chunk,
+                )
+                chunk = await file.read(chunk_start, read_bytes)
+                if len(chunk) <= unparsed_bytes and (length is None or length > len(chunk)):
                     raise CorruptFrame(0, f"the file ends at log position {end}, not {stop_offset}")
                 continue
-            header = read_header(chunk, at)
-            frame = chunk[at : at + header.frame_bytes]
+            header = read_header(chunk, position_in_chunk)
+            frame = chunk[position_in_chunk : position_in_chunk + header.frame_bytes]
             check_frame(frame, 0, header)  # Trust the version only if the checksum is valid.
             if header.format_and_flags & VERSION_MASK > NEWEST_FORMAT_VERSION:
                 raise UnknownVersion(
                     path, header.format_and_flags & VERSION_MASK, NEWEST_FORMAT_VERSION
                 )
-            check_frame_belongs_to_log(header, identity, end, at)
+            check_frame_belongs_to_log(header, identity, end, position_in_chunk)
             has_records = header.record_count and not header.format_and_flags & CONTROL
-            index.append(end, begin + at, frame, header.max_timestamp_ms if has_records else None)
+            index.append(
+                end,
+                chunk_start + position_in_chunk,
+                frame,
+                header.max_timestamp_ms if has_records else None,
+            )
             if visit is not None:
                 visit(header, frame)
             _, end = header.raft_positions()
-            at += header.frame_bytes
+            position_in_chunk += header.frame_bytes
     except CorruptFrame as error:
-        where = begin + error.position if error.position else begin + at
-        raise DamagedFile(path, f"byte {where}: {error.detail}") from error
-    if end > stop_offset or (stop_position is not None and begin + at > stop_position):
+        error_byte_position = (
+            chunk_start + error.position if error.position else chunk_start + position_in_chunk
+        )
+        raise DamagedFile(path, f"byte {error_byte_position}: {error.detail}") from error
+    if end > stop_offset or (
+        stop_position is not None and chunk_start + position_in_chunk > stop_position
+    ):
         raise DamagedFile(
             path, f"no frame ends at log position {stop_offset}, byte {stop_position}"
         )
-    return ScannedSegment(info, index, end, begin + at)
+    return ScannedSegment(info, index, end, chunk_start + position_in_chunk)

@@ -30,26 +30,26 @@ async def find_timestamp(
     The search begins at `start`, or at the log's start if that is higher. Raises LogCorrupt.
     """
     end = Position(log.active.end)
-    at = max(start, log.start.end)
-    while at < end:
-        segment = log.segment_of(at)
-        latest = segment.max_timestamp_ms
-        if segment.index is None and (latest is None or latest >= timestamp_ms):
+    log_position = max(start, log.start.end)
+    while log_position < end:
+        segment = log.segment_of(log_position)
+        max_timestamp_ms = segment.max_timestamp_ms
+        if segment.index is None and (max_timestamp_ms is None or max_timestamp_ms >= timestamp_ms):
             await segment.load_index()
-            at = max(at, log.start.end)
+            log_position = max(log_position, log.start.end)
             continue
         segment_end = Position(segment.end)
-        begin = (
+        search_start = (
             segment.index.find_offset_by_time(timestamp_ms) if segment.index is not None else None
         )
-        if begin is not None:
-            found = await find_record(
-                log, max(at, Position(begin)), min(end, segment_end), timestamp_ms
+        if search_start is not None:
+            offset_and_timestamp = await find_record(
+                log, max(log_position, Position(search_start)), min(end, segment_end), timestamp_ms
             )
-            if found is not None:
-                return found
-        at = max(segment_end, at)
-        if at >= log.active.end:
+            if offset_and_timestamp is not None:
+                return offset_and_timestamp
+        log_position = max(segment_end, log_position)
+        if log_position >= log.active.end:
             break
     return None
 
@@ -65,22 +65,28 @@ async def find_record(
     If there is a record at `start`, this takes one read and decodes only that record's batch.
     Without `timestamp_ms`, nothing is decoded if the batch begins at `start`.
     """
-    at = max(start, log.start.end)
-    while at < end:
-        frames = await log.read(at, end, LOOKUP_BYTES)
+    log_position = max(start, log.start.end)
+    while log_position < end:
+        frames = await log.read(log_position, end, LOOKUP_BYTES)
         if not frames:
             return None
-        for position, header in iterate_frames(frames):
-            first = Offset(max(at >> header.slot_bits, header.base_offset))
-            at = Position(header.raft_positions()[1])
+        for byte_position, header in iterate_frames(frames):
+            first_offset = Offset(max(log_position >> header.slot_bits, header.base_offset))
+            log_position = Position(header.raft_positions()[1])
             if header.control or not header.record_count:
                 continue
             if timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms:
                 continue
-            payload = header.payload(frames, position)
-            found = await _find_in_batch(log, header, payload, first, timestamp_ms)
-            if found is not None:
-                return found if found[0] < end >> header.slot_bits else None
+            payload = header.payload(frames, byte_position)
+            offset_and_timestamp = await _find_in_batch(
+                log, header, payload, first_offset, timestamp_ms
+            )
+            if offset_and_timestamp is not None:
+                return (
+                    offset_and_timestamp
+                    if offset_and_timestamp[0] < end >> header.slot_bits
+                    else None
+                )
     return None
 
 
@@ -91,44 +97,54 @@ async def find_in_frames(
 
     The frames come from the object store.
     """
-    for at, header in iterate_frames(frames):
+    for byte_position, header in iterate_frames(frames):
         is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
         if header.control or not header.record_count or is_early or header.end_offset <= offset:
             continue
-        first = Offset(max(offset, header.base_offset))
-        payload = header.payload(frames, at)
-        if found := await _find_in_batch(log, header, payload, first, timestamp_ms):
-            return found
+        first_offset = Offset(max(offset, header.base_offset))
+        payload = header.payload(frames, byte_position)
+        if offset_and_timestamp := await _find_in_batch(
+            log, header, payload, first_offset, timestamp_ms
+        ):
+            return offset_and_timestamp
     return None
 
 
 async def _find_in_batch(
-    log: SegmentLog, header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
+    log: SegmentLog,
+    header: BatchHeader,
+    payload: bytes,
+    first_offset: Offset,
+    timestamp_ms: int | None,
 ) -> tuple[Offset, int] | None:
-    base = header.base_offset
+    base_offset = header.base_offset
     if header.is_encrypted or (header.has_append_time and not is_sparse(header)):
-        return first, header.max_timestamp_ms
-    if timestamp_ms is None and first == base and not is_sparse(header):
-        return first, header.first_timestamp_ms
-    search = partial(_search_records, header, payload, first, timestamp_ms)
+        return first_offset, header.max_timestamp_ms
+    if timestamp_ms is None and first_offset == base_offset and not is_sparse(header):
+        return first_offset, header.first_timestamp_ms
+    search = partial(_search_records, header, payload, first_offset, timestamp_ms)
     try:
         if header.version == KAFKA_FORMAT_VERSION or is_sparse(header):
             return await log.directory.resources.worker.run(search)
         return search()
     except MalformedPayload as error:
-        raise LogCorrupt(log.directory.identity.group_id, f"offset {base}", str(error)) from error
+        raise LogCorrupt(
+            log.directory.identity.group_id, f"offset {base_offset}", str(error)
+        ) from error
 
 
 def _search_records(
-    header: BatchHeader, payload: bytes, first: Offset, timestamp_ms: int | None
+    header: BatchHeader, payload: bytes, first_offset: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
-    base = header.base_offset
+    base_offset = header.base_offset
     for offset_delta, delta_ms in deltas_of(header, payload):
-        found_ms = header.first_timestamp_ms + delta_ms
+        record_timestamp_ms = header.first_timestamp_ms + delta_ms
         if header.has_append_time:
-            found_ms = header.max_timestamp_ms
-        late_enough = timestamp_ms is None or found_ms >= timestamp_ms
-        if late_enough and base + offset_delta >= first:
+            record_timestamp_ms = header.max_timestamp_ms
+        is_late_enough = timestamp_ms is None or record_timestamp_ms >= timestamp_ms
+        if is_late_enough and base_offset + offset_delta >= first_offset:
             # The deltas of individual records are not validated, so clamp the result to 64 bits.
-            return Offset(base + offset_delta), max(-(2**63), min(found_ms, 2**63 - 1))
+            return Offset(base_offset + offset_delta), max(
+                -(2**63), min(record_timestamp_ms, 2**63 - 1)
+            )
     return None

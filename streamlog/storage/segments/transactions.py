@@ -67,63 +67,76 @@ class LogTransactions:
         position = Position(header.raft_positions()[0])
         if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
             begin = batch_pb2.TransactionBegin.FromString(record.body)
-            opened = _open_transaction_of(begin, position, header.max_timestamp_ms)
-            if opened.producer_id in self.open:
+            new_transaction = _open_transaction_of(begin, position, header.max_timestamp_ms)
+            if new_transaction.producer_id in self.open:
                 return self
-            return replace(self, open={**self.open, opened.producer_id: opened})
+            return replace(self, open={**self.open, new_transaction.producer_id: new_transaction})
         marker = batch_pb2.TransactionMarker.FromString(record.body)
-        still_open = dict(self.open)
-        if (ended := still_open.pop(marker.producer_id, None)) is None:
+        open_by_producer = dict(self.open)
+        if (ended_transaction := open_by_producer.pop(marker.producer_id, None)) is None:
             return self
         if marker.committed:
-            return replace(self, open=still_open)
-        ranges = *self.aborted.get(ended.producer_id, ()), AbortedRange(position, ended.position)
-        aborted = {**self.aborted, ended.producer_id: ranges}
-        return LogTransactions(still_open, aborted, self.aborted_count + 1, position)
+            return replace(self, open=open_by_producer)
+        ranges = (
+            *self.aborted.get(ended_transaction.producer_id, ()),
+            AbortedRange(position, ended_transaction.position),
+        )
+        aborted_by_producer = {**self.aborted, ended_transaction.producer_id: ranges}
+        return LogTransactions(
+            open_by_producer, aborted_by_producer, self.aborted_count + 1, position
+        )
 
-    def without_aborted_below(self, start: int) -> LogTransactions:
+    def without_aborted_below(self, log_start: int) -> LogTransactions:
         """Return a copy without the aborted transactions whose markers are below the log's new start.
 
         A transaction whose marker is exactly at the start is kept, because replaying that marker would
         add the transaction again.
         """
-        aborted = {
-            producer_id: kept
+        ranges_by_producer = {
+            producer_id: remaining_ranges
             for producer_id, ranges in self.aborted.items()
-            if (kept := tuple(each for each in ranges if each.end >= start))
+            if (
+                remaining_ranges := tuple(
+                    aborted_range for aborted_range in ranges if aborted_range.end >= log_start
+                )
+            )
         }
-        return _build_transactions(self.open, aborted)
+        return _build_transactions(self.open, ranges_by_producer)
 
     def abort_marker_positions(self) -> Iterator[Position]:
         """Yield the positions of all abort markers, in no particular order."""
-        return (each.end for ranges in self.aborted.values() for each in ranges)
+        return (aborted_range.end for ranges in self.aborted.values() for aborted_range in ranges)
 
     def hide_aborted_records(self, frames: bytes) -> bytes:
         """Return frames of the Raft log, with each aborted batch replaced by a batch without records."""
         pieces: list[bytes] = []
-        copied = 0
-        for at, header in iterate_frames(frames):
+        copied_bytes = 0
+        for byte_position, header in iterate_frames(frames):
             if (position := header.raft_positions()[0]) >= self.aborted_end:
                 break
             if header.format_and_flags & format_.TRANSACTIONAL:
                 ranges = self.aborted.get(header.producer_id, ())
-                found = bisect_right(ranges, position, key=lambda each: each.end)
-                if found < len(ranges) and ranges[found].begin < position:
-                    pieces += frames[copied:at], _empty_batch_like(header)
-                    copied = at + header.frame_bytes
-        return b"".join((*pieces, frames[copied:])) if pieces else frames
+                range_index = bisect_right(
+                    ranges, position, key=lambda aborted_range: aborted_range.end
+                )
+                if range_index < len(ranges) and ranges[range_index].begin < position:
+                    pieces += frames[copied_bytes:byte_position], _empty_batch_like(header)
+                    copied_bytes = byte_position + header.frame_bytes
+        return b"".join((*pieces, frames[copied_bytes:])) if pieces else frames
 
     def save(self, message: batch_pb2.TransactionTable) -> None:
         """Write the transactions into the protobuf message."""
         message.SetInParent()
-        for each in self.open.values():
+        for transaction in self.open.values():
             begin = batch_pb2.TransactionBegin(
-                producer_id=each.producer_id,
-                producer_epoch=each.epoch,
-                serial=each.serial,
-                transactional_id=each.transactional_id,
+                producer_id=transaction.producer_id,
+                producer_epoch=transaction.epoch,
+                serial=transaction.serial,
+                transactional_id=transaction.transactional_id,
             )
-            message.open.add(begin=begin, position=each.position, began_at_ms=each.began_at_ms)
+            message.open.add(
+                begin=begin, position=transaction.position, began_at_ms=transaction.began_at_ms
+            )
         for producer_id in sorted(self.aborted):
             for end, position in self.aborted[producer_id]:
                 message.aborted.add(producer_id=producer_id, first_offset=position, last_offset=end)
@@ -131,18 +144,21 @@ class LogTransactions:
     @classmethod
     def restore(cls, message: batch_pb2.TransactionTable) -> LogTransactions:
         """Build the transactions from their protobuf message."""
-        still_open = {
-            each.begin.producer_id: _open_transaction_of(
-                each.begin, Position(each.position), each.began_at_ms
+        open_transactions = {
+            open_entry.begin.producer_id: _open_transaction_of(
+                open_entry.begin, Position(open_entry.position), open_entry.began_at_ms
             )
-            for each in message.open
+            for open_entry in message.open
         }
-        aborted: dict[int, list[AbortedRange]] = {}
-        for each in message.aborted:
-            found = AbortedRange(Position(each.last_offset), Position(each.first_offset))
-            aborted.setdefault(each.producer_id, []).append(found)
+        ranges_by_producer: dict[int, list[AbortedRange]] = {}
+        for aborted_entry in message.aborted:
+            aborted_range = AbortedRange(
+                Position(aborted_entry.last_offset), Position(aborted_entry.first_offset)
+            )
+            ranges_by_producer.setdefault(aborted_entry.producer_id, []).append(aborted_range)
         return _build_transactions(
-            still_open, {key: tuple(ranges) for key, ranges in aborted.items()}
+            open_transactions,
+            {producer_id: tuple(ranges) for producer_id, ranges in ranges_by_producer.items()},
         )
 
 
@@ -150,10 +166,18 @@ NO_TRANSACTIONS: Final = LogTransactions()
 
 
 def _build_transactions(
-    still_open: Mapping[int, OpenTransaction], aborted: Mapping[int, tuple[AbortedRange, ...]]
+    open_transactions: Mapping[int, OpenTransaction],
+    ranges_by_producer: Mapping[int, tuple[AbortedRange, ...]],
 ) -> LogTransactions:
-    end = max((ranges[-1].end for ranges in aborted.values()), default=Position(0))
-    return LogTransactions(still_open, aborted, sum(map(len, aborted.values())), end)
+    aborted_end = max(
+        (ranges[-1].end for ranges in ranges_by_producer.values()), default=Position(0)
+    )
+    return LogTransactions(
+        open_transactions,
+        ranges_by_producer,
+        sum(map(len, ranges_by_producer.values())),
+        aborted_end,
+    )
 
 
 def _open_transaction_of(

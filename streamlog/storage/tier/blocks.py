@@ -22,33 +22,38 @@ BLOCK_BYTES: Final = 1 << 20
 def frames_from(frames: bytes, offset: int, max_bytes: int) -> bytes:
     """Return the frame that holds the offset, and as many of the following ones as fit."""
     begin = 0
-    while begin < len(frames) and (place := read_size_and_offsets(frames, begin))[2] <= offset:
-        begin += place[0]
+    while (
+        begin < len(frames)
+        and (size_and_offsets := read_size_and_offsets(frames, begin))[2] <= offset
+    ):
+        begin += size_and_offsets[0]
     if len(frames) - begin <= max_bytes:
         return frames[begin:]
     end = begin + read_size_and_offsets(frames, begin)[0]
     while (
         end < len(frames)
-        and (following := end + read_size_and_offsets(frames, end)[0]) <= begin + max_bytes
+        and (next_frame_end := end + read_size_and_offsets(frames, end)[0]) <= begin + max_bytes
     ):
-        end = following
+        end = next_frame_end
     return frames[begin:end]
 
 
 def end_of(frames: bytes) -> Offset:
     """Return the offset after the last frame."""
-    at = end = 0
-    while at < len(frames):
-        length, _, end = read_size_and_offsets(frames, at)
-        at += length
-    return Offset(end)
+    byte_position = end_offset = 0
+    while byte_position < len(frames):
+        frame_bytes, _, end_offset = read_size_and_offsets(frames, byte_position)
+        byte_position += frame_bytes
+    return Offset(end_offset)
 
 
 def erasure_rules(
     orders: Iterable[CleaningOrder], creation: GroupCreation, start: int = 0
 ) -> Rules:
     """Return cleaning rules that remove the keys these orders erase, and all records below `start`."""
-    erasures = ((creation.offset_at(o.position), o.erasure) for o in orders if o.erasure)
+    erasures = (
+        (creation.offset_at(order.position), order.erasure) for order in orders if order.erasure
+    )
     return Rules(Offset(start), erasures=tuple(erasures))
 
 
@@ -57,15 +62,24 @@ def filter_block(frames: bytes, rules: Rules, identity: SegmentIdentity) -> byte
 
     This may decode every record, so run it on the worker, off the event loop. Raises MalformedPayload.
     """
-    base = Offset(read_size_and_offsets(frames, 0)[1])
-    if base >= rules.start:
-        rest = frames if any(base < below for below, _ in rules.erasures) else b""
-        while rest and (reached := rules.end_if_all_kept(rest)) is not None:
-            rest = frames_from(rest, reached, len(rest))
-        if not rest:
+    base_offset = Offset(read_size_and_offsets(frames, 0)[1])
+    if base_offset >= rules.start:
+        unchecked_frames = (
+            frames
+            if any(base_offset < erasure_end_offset for erasure_end_offset, _ in rules.erasures)
+            else b""
+        )
+        while (
+            unchecked_frames
+            and (checked_end_offset := rules.end_if_all_kept(unchecked_frames)) is not None
+        ):
+            unchecked_frames = frames_from(
+                unchecked_frames, checked_end_offset, len(unchecked_frames)
+            )
+        if not unchecked_frames:
             return frames
-    rewriter = Rewriter(rules, identity, max(base, rules.start), 0)
-    parts = []
+    rewriter = Rewriter(rules, identity, max(base_offset, rules.start), 0)
+    rewritten_frames = []
     while frames := frames_from(frames, rewriter.end, len(frames)):
-        parts.append(rewriter.feed(frames))
-    return b"".join((*parts, rewriter.finish()))
+        rewritten_frames.append(rewriter.feed(frames))
+    return b"".join((*rewritten_frames, rewriter.finish()))

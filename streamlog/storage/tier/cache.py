@@ -160,9 +160,9 @@ class RemoteCache:
             asyncio.get_running_loop().call_later(FAILURE_CACHED_S, self._failures.pop, key)
         self._on_loads_ended([key])
 
-    def _add_to_cache(self, key: Hashable, piece: object, size_bytes: int) -> None:
-        lru = self._blocks if isinstance(piece, bytes) else self._catalogs_and_indexes
-        lru.put(key, piece, max(size_bytes, PIECE_BYTES_MIN))
+    def _add_to_cache(self, key: Hashable, value: object, size_bytes: int) -> None:
+        lru = self._blocks if isinstance(value, bytes) else self._catalogs_and_indexes
+        lru.put(key, value, max(size_bytes, PIECE_BYTES_MIN))
         self._was_recently_used = True
         self._idle_timer = self._idle_timer or asyncio.get_running_loop().call_later(
             IDLE_CHECK_INTERVAL_S, self._clear_if_idle
@@ -174,10 +174,10 @@ class RemoteCache:
             for wake in self._waiters.pop(key, ()):
                 wake()
         # Some of these readers may have left, so the last load wakes them all.
-        room = (
+        free_slot_count = (
             max(0, LOADS_MAX - sum(self._running_loads.values())) if self._running_loads else None
         )
-        for wake in list(islice(self._waiters_for_load_slot, room)):
+        for wake in list(islice(self._waiters_for_load_slot, free_slot_count)):
             del self._waiters_for_load_slot[wake]
             wake()
 

@@ -73,16 +73,16 @@ class TierStore:
                 yield self._store
         except TimeoutError:
             self.failures += 1
-            why = f"{self.location} did not answer within {REQUEST_TIMEOUT_S:g} s"
-            raise StoreFailed(why) from None
+            error_message = f"{self.location} did not answer within {REQUEST_TIMEOUT_S:g} s"
+            raise StoreFailed(error_message) from None
         except StoreFailed:
             self.failures += 1
             raise
         finally:
             self._request_start_times_s.remove(began_s)
-            if (taken_s := self._now_s() - began_s) >= SLOW_REQUEST_S:
+            if (elapsed_s := self._now_s() - began_s) >= SLOW_REQUEST_S:
                 self._last_slow_request_s, self._report_slow_until_s = (
-                    taken_s,
+                    elapsed_s,
                     self._now_s() + SLOW_REPORTED_FOR_S,
                 )
 
@@ -93,8 +93,12 @@ class TierStore:
         """Return the (topic id, partition number) of each partition's folder in the object store."""
         async with self.request() as store:
             markers = await store.list_objects(f"{self.root}/partitions")
-        names = (each.name.rpartition("/")[2].partition("-") for each in markers)
-        return [(int(a), int(b)) for a, _, b in names if a.isdecimal() and b.isdecimal()]
+        split_names = (marker.name.rpartition("/")[2].partition("-") for marker in markers)
+        return [
+            (int(topic_id), int(partition_id))
+            for topic_id, _, partition_id in split_names
+            if topic_id.isdecimal() and partition_id.isdecimal()
+        ]
 
 
 class TierFolder:
@@ -125,8 +129,8 @@ class TierFolder:
             await store.put(f"{self._path}/{name}", content)
         self._store.written_bytes += len(content)
 
-        def compare(stored: bytes) -> None:
-            if stored != content:
+        def compare(stored_content: bytes) -> None:
+            if stored_content != content:
                 raise DamagedFile(name, "it differs from what was just written")
 
         await self.get(name, compare)
@@ -143,10 +147,10 @@ class TierFolder:
         return await self._get_once(name, decode, at, length)
 
     async def _get_once(
-        self, name: str, decode: Callable[[bytes], _ResultT], at: int, length: int | None
+        self, name: str, decode: Callable[[bytes], _ResultT], byte_position: int, length: int | None
     ) -> _ResultT:
         async with self._store.request() as store:
-            data = await store.get(f"{self._path}/{name}", at, length)
+            data = await store.get(f"{self._path}/{name}", byte_position, length)
             self._store.read_bytes += len(data)
             try:
                 return await self._store.worker.run(partial(decode, data))
@@ -167,6 +171,11 @@ class TierFolder:
     async def list_object_sizes(self) -> dict[str, int]:
         """Return the size of each object in the folder, by name."""
         async with self._store.request() as store:
-            found = await store.list_objects(self._path)
-        skipped = len(self._path) + 1
-        return await self._store.worker.run(lambda: {o.name[skipped:]: o.size_bytes for o in found})
+            stored_objects = await store.list_objects(self._path)
+        prefix_length = len(self._path) + 1
+        return await self._store.worker.run(
+            lambda: {
+                stored_object.name[prefix_length:]: stored_object.size_bytes
+                for stored_object in stored_objects
+            }
+        )

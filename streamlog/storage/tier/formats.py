@@ -70,9 +70,11 @@ class TierBlock(NamedTuple):
     size_bytes: int
     crc32c: int
 
-    def frames_in(self, data: bytes, at: int, name: str) -> bytes:
-        """Return this block's checked frames from `data`, which begins at byte `at` of the object."""
-        frames = data[self.position - at : self.position - at + self.size_bytes]
+    def frames_in(self, data: bytes, data_start_byte: int, name: str) -> bytes:
+        """Return this block's checked frames from `data`, which begins at `data_start_byte` of the object."""
+        frames = data[
+            self.position - data_start_byte : self.position - data_start_byte + self.size_bytes
+        ]
         if len(frames) != self.size_bytes or google_crc32c.value(frames) != self.crc32c:
             raise DamagedFile(name, f"the block at byte {self.position} fails its checksum")
         return frames
@@ -100,17 +102,21 @@ class TierCatalog:
         """Return the index of the first object that ends above the offset, or else `len(self)`."""
         return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
 
-    def entries_between(self, first: int, end: int) -> TierCatalog:
+    def entries_between(self, first_index: int, end_index: int) -> TierCatalog:
         """Return a catalog of the entries with the indexes [first, end)."""
-        return TierCatalog(self.rows[first * _ENTRY.size : end * _ENTRY.size])
+        return TierCatalog(self.rows[first_index * _ENTRY.size : end_index * _ENTRY.size])
 
     def with_replaced_entries(
-        self, first: int, end: int, entries: Iterable[TierCatalogEntry]
+        self, first_index: int, end_index: int, entries: Iterable[TierCatalogEntry]
     ) -> TierCatalog:
         """Return a catalog in which `entries` replace the entries with the indexes [first, end)."""
         rows = self.rows
-        new = (_ENTRY.pack(*each) for each in entries)
-        return TierCatalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
+        new_rows = (_ENTRY.pack(*entry) for entry in entries)
+        return TierCatalog(
+            b"".join(
+                (rows[: first_index * _ENTRY.size], *new_rows, rows[end_index * _ENTRY.size :])
+            )
+        )
 
     def encode(self, stamp: TierStamp) -> bytes:
         """Serialize the catalog, for storing under the name `catalog_name(stamp)`."""
@@ -144,10 +150,10 @@ class ParsedObjectName(NamedTuple):
 
 def parse_object_name(name: str) -> ParsedObjectName | None:
     """Return the stamp and the end offset in an object's name, or None if the name has another format."""
-    if (found := _NAME.fullmatch(name)) is None:
+    if (match := _NAME.fullmatch(name)) is None:
         return None
-    stamp = TierStamp(int(found[2]), int(found[3]), int(found[4], 16))
-    return ParsedObjectName(stamp, int(found[1]) if found[1] and not found[5] else None)
+    stamp = TierStamp(int(match[2]), int(match[3]), int(match[4], 16))
+    return ParsedObjectName(stamp, int(match[1]) if match[1] and not match[5] else None)
 
 
 def encode_object(
@@ -157,21 +163,32 @@ def encode_object(
 
     Return the catalog entry, with its end offset and sizes filled in, and the object's bytes.
     """
-    at = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
+    byte_position = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
     index = []
-    end = entry.base
+    end_offset = entry.base
     for frames in blocks:
         latest_ms = NO_TIMESTAMP
         for _, header in iterate_frames(frames):
-            invariant(header.base_offset == end, "an object's frames are contiguous", end=end)
-            end = Offset(header.end_offset)
+            invariant(
+                header.base_offset == end_offset,
+                "an object's frames are contiguous",
+                end=end_offset,
+            )
+            end_offset = Offset(header.end_offset)
             if header.record_count and not header.control:
                 latest_ms = max(latest_ms, header.max_timestamp_ms)
-        index.append(TierBlock(end, latest_ms, at, len(frames), google_crc32c.value(frames)))
-        at += len(frames)
+        index.append(
+            TierBlock(
+                end_offset, latest_ms, byte_position, len(frames), google_crc32c.value(frames)
+            )
+        )
+        byte_position += len(frames)
     latest_ms = max(block.max_timestamp_ms for block in index)
     entry = entry._replace(
-        end=end, max_timestamp_ms=latest_ms, size_bytes=at, index_bytes=index_bytes
+        end=end_offset,
+        max_timestamp_ms=latest_ms,
+        size_bytes=byte_position,
+        index_bytes=index_bytes,
     )
     content = b"".join((_ENTRY.pack(*entry), *(_BLOCK.pack(*block) for block in index)))
     return entry, b"".join((seal(OBJECT_MAGIC, VERSION, content), *blocks))
@@ -189,4 +206,4 @@ def decode_index(name: str, data: bytes) -> tuple[TierCatalogEntry, list[TierBlo
 def decode_blocks(name: str, data: bytes) -> list[bytes]:
     """Return the frames of each block of a whole object."""
     _, index = decode_index(name, data)
-    return [each.frames_in(data, 0, name) for each in index]
+    return [block.frames_in(data, 0, name) for block in index]

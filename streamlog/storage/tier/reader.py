@@ -130,42 +130,57 @@ class TierReader:
         self, offset: Offset, end: Offset, timestamp_ms: int | None
     ) -> tuple[Offset, int] | None:
         """Search like `StoredRecords.find_first_record`, in the blocks that hold the offsets [offset, end)."""
-        least_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
-        if least_ms > self._tier.max_timestamp_ms:
+        min_timestamp_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
+        if min_timestamp_ms > self._tier.max_timestamp_ms:
             return None
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                while (offset := await self._skip_older_objects(offset, end, least_ms)) < end:
+                while (
+                    offset := await self._skip_older_objects(offset, end, min_timestamp_ms)
+                ) < end:
                     _, block = await self._get_when_loaded(
-                        offset, lambda at: next(self._blocks_from(at))
+                        offset, lambda block_offset: next(self._blocks_from(block_offset))
                     )
-                    if block.max_timestamp_ms >= least_ms:
+                    if block.max_timestamp_ms >= min_timestamp_ms:
                         frames = await self._get_when_loaded(offset, self._frames_at)
-                        if found := await find_in_frames(self._log, frames, offset, timestamp_ms):
-                            return found
+                        if offset_and_timestamp := await find_in_frames(
+                            self._log, frames, offset, timestamp_ms
+                        ):
+                            return offset_and_timestamp
                     offset = block.end
         except TimeoutError:
-            slow = StoreFailed(f"a search took more than {LOOKUP_TIMEOUT_S:g} s")
-            raise self._record_failure(offset, slow) from None
+            timeout_error = StoreFailed(f"a search took more than {LOOKUP_TIMEOUT_S:g} s")
+            raise self._record_failure(offset, timeout_error) from None
         return None
 
-    async def _skip_older_objects(self, offset: Offset, end: Offset, least_ms: int) -> Offset:
-        """Skip the objects whose records are all older than `least_ms`, from `offset` on.
+    async def _skip_older_objects(
+        self, offset: Offset, end: Offset, min_timestamp_ms: int
+    ) -> Offset:
+        """Skip the objects whose records are all older than `min_timestamp_ms`, from `offset` on.
 
         Return the offset at which the search by time must continue, or `end` if all objects are
         skipped.
         """
         if offset >= end:
             return end
-        near = await self._get_when_loaded(offset, self._catalog_slice_at)
-        if len(near) and near[near.index_of_offset(offset)].max_timestamp_ms >= least_ms:
+        catalog_slice = await self._get_when_loaded(offset, self._catalog_slice_at)
+        if (
+            len(catalog_slice)
+            and catalog_slice[catalog_slice.index_of_offset(offset)].max_timestamp_ms
+            >= min_timestamp_ms
+        ):
             return offset
         catalog = await self._get_when_loaded(offset, self._cached_catalog)
 
         def search() -> Offset:
-            entries = (catalog[n] for n in range(catalog.index_of_offset(offset), len(catalog)))
-            late = (each.base for each in entries if each.max_timestamp_ms >= least_ms)
-            return max(offset, next(late, end))
+            entries = (
+                catalog[entry_index]
+                for entry_index in range(catalog.index_of_offset(offset), len(catalog))
+            )
+            candidate_offsets = (
+                entry.base for entry in entries if entry.max_timestamp_ms >= min_timestamp_ms
+            )
+            return max(offset, next(candidate_offsets, end))
 
         return await self._cache.store.worker.run(search)
 
@@ -174,8 +189,8 @@ class TierReader:
             try:
                 return self._get_if_cached(offset, get)
             except TierCacheMiss as miss:
-                self._cache.call_when_loaded(miss, (loaded := asyncio.Event()).set)
-            await loaded.wait()
+                self._cache.call_when_loaded(miss, (loaded_event := asyncio.Event()).set)
+            await loaded_event.wait()
 
     def _get_if_cached(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
         try:
@@ -186,18 +201,20 @@ class TierReader:
     def _record_failure(self, offset: Offset, error: StoreFailed) -> StreamlogError:
         """Remember a failed read of the object store, and return the error for the client."""
         now_ms = self._clock.monotonic_ms()
-        before = self.failure
+        previous_failure = self.failure
         is_lost = isinstance(error, ObjectMissing | ObjectDamaged)
-        is_same = before is not None and (before.reason == str(error) or not is_lost)
-        since_ms = before.since_ms if before and is_same else now_ms
+        is_same_failure = previous_failure is not None and (
+            previous_failure.reason == str(error) or not is_lost
+        )
+        since_ms = previous_failure.since_ms if previous_failure and is_same_failure else now_ms
         self._failure = ReadFailure(offset, str(error), since_ms, now_ms)
-        why = (
+        error_message = (
             f"offset {offset} of partition {self._creation.partition} cannot be read from the object"
             f" store: {error}"
         )
         if is_lost and now_ms - since_ms >= LOST_AFTER_MS:
-            return StreamlogError(Reason.CORRUPT_LOG, why)
-        return StreamlogError(Reason.OFFSET_NOT_AVAILABLE, why, retry_after_ms=500)
+            return StreamlogError(Reason.CORRUPT_LOG, error_message)
+        return StreamlogError(Reason.OFFSET_NOT_AVAILABLE, error_message, retry_after_ms=500)
 
     def _read_ahead(self, offset: Offset) -> None:
         """Prefetch the blocks after the offset, once at least half of them are not in the cache.
@@ -207,25 +224,27 @@ class TierReader:
         cache = self._cache
         erasures = self._erasures_to_apply()
         room_bytes = cache.read_ahead_bytes(self._creation.group_id)
-        count = 0
+        block_count = 0
         # Adjacent blocks have the same object, and the same number of present blocks before them.
-        lacking: list[tuple[TierCatalogEntry, int, TierBlock]] = []
+        uncached_blocks: list[tuple[TierCatalogEntry, int, TierBlock]] = []
         with suppress(TierCacheMiss, StoreFailed):
             for entry, block in islice(self._blocks_from(offset), 1, 1 + READ_AHEAD_BLOCKS):
                 if (room_bytes := room_bytes - block.size_bytes) < 0:
                     break
                 if cache.lacks_block(self._block_cache_key(entry, block, erasures)):
-                    lacking.append((entry, count - len(lacking), block))
-                count += 1
-        if 2 * len(lacking) >= count:
-            for (entry, _), adjacent in groupby(lacking, key=lambda each: each[:2]):
-                run = [block for _, _, block in adjacent]
+                    uncached_blocks.append((entry, block_count - len(uncached_blocks), block))
+                block_count += 1
+        if 2 * len(uncached_blocks) >= block_count:
+            for (entry, _), adjacent_blocks in groupby(
+                uncached_blocks, key=lambda uncached_block: uncached_block[:2]
+            ):
+                run = [block for _, _, block in adjacent_blocks]
                 keys = [self._block_cache_key(entry, block, erasures) for block in run]
                 cache.prefetch_blocks(keys, partial(self._load_blocks, entry, run, erasures))
 
     def _erasures_to_apply(self) -> list[CleaningOrder]:
-        unerased = pending_tier_erasures(self._cleaning_orders)
-        return [each for each in unerased if each.position <= self._cleaned_end()]
+        pending_orders = pending_tier_erasures(self._cleaning_orders)
+        return [order for order in pending_orders if order.position <= self._cleaned_end()]
 
     def _block_cache_key(
         self, entry: TierCatalogEntry, block: TierBlock, erasures: Sequence[CleaningOrder]
@@ -238,24 +257,27 @@ class TierReader:
         )
 
     async def _load_blocks(
-        self, entry: TierCatalogEntry, run: list[TierBlock], erasures: Sequence[CleaningOrder]
+        self,
+        entry: TierCatalogEntry,
+        adjacent_blocks: list[TierBlock],
+        erasures: Sequence[CleaningOrder],
     ) -> list[bytes]:
         """Read adjacent blocks with one request. Raises StoreFailed."""
         rules = erasure_rules(erasures, self._creation)
         identity = self._log.directory.identity
-        at = run[0].position
-        size_bytes = sum(block.size_bytes for block in run)
+        start_byte = adjacent_blocks[0].position
+        size_bytes = sum(block.size_bytes for block in adjacent_blocks)
 
         def decode(data: bytes) -> list[bytes]:
             try:
                 return [
-                    filter_block(each.frames_in(data, at, entry.name), rules, identity)
-                    for each in run
+                    filter_block(block.frames_in(data, start_byte, entry.name), rules, identity)
+                    for block in adjacent_blocks
                 ]
             except MalformedPayload as error:
                 raise DamagedFile(entry.name, str(error)) from error
 
-        return await self._folder.get(entry.name, decode, at, size_bytes)
+        return await self._folder.get(entry.name, decode, start_byte, size_bytes)
 
     # These methods raise NotLoaded or StoreFailed.
 
@@ -274,33 +296,38 @@ class TierReader:
 
     def _blocks_from(self, offset: Offset) -> Iterator[tuple[TierCatalogEntry, TierBlock]]:
         catalog = self._catalog_slice_at(offset)
-        if (first := catalog.index_of_offset(offset)) == len(catalog) or offset < catalog[
-            first
-        ].base:
+        if (first_entry_index := catalog.index_of_offset(offset)) == len(
+            catalog
+        ) or offset < catalog[first_entry_index].base:
             raise StoreFailed("the records have just been deleted")
-        for number in range(first, len(catalog)):
-            index = self._cached_index(entry := catalog[number])
-            for block in index[bisect_right(index, offset, key=lambda each: each.end) :]:
+        for entry_index in range(first_entry_index, len(catalog)):
+            blocks = self._cached_index(entry := catalog[entry_index])
+            for block in blocks[bisect_right(blocks, offset, key=lambda block: block.end) :]:
                 yield entry, block
 
     def _catalog_slice_at(self, offset: Offset) -> TierCatalog:
-        for stamp, near in self._recent_catalog_slices:
+        for stamp, catalog_slice in self._recent_catalog_slices:
             if (
                 stamp == self._tier.stamp
-                and near.index_of_offset(offset) < len(near)
-                and near[0].base <= offset
+                and catalog_slice.index_of_offset(offset) < len(catalog_slice)
+                and catalog_slice[0].base <= offset
             ):
-                return near
+                return catalog_slice
         return self._remember_catalog_slice(self._tier.stamp, self._cached_catalog(offset), offset)
 
     def _remember_catalog_slice(
         self, stamp: TierStamp, catalog: TierCatalog, offset: Offset
     ) -> TierCatalog:
-        first = catalog.index_of_offset(offset)
+        first_entry_index = catalog.index_of_offset(offset)
         self._recent_catalog_slices.append(
-            (stamp, near := catalog.entries_between(first, first + CATALOG_PART_ENTRIES))
+            (
+                stamp,
+                catalog_slice := catalog.entries_between(
+                    first_entry_index, first_entry_index + CATALOG_PART_ENTRIES
+                ),
+            )
         )
-        return near
+        return catalog_slice
 
     def _cached_catalog(self, offset: Offset) -> TierCatalog:
         stamp = self._tier.stamp
@@ -323,8 +350,10 @@ class TierReader:
             self._recent_indexes.append((entry, index))
             return index, INDEX_MEMORY_FACTOR * entry.index_bytes
 
-        kept = next((index for each, index in self._recent_indexes if each == entry), None)
-        return kept or self._cache.get((self._creation.group_id, entry), load)
+        recent_index = next(
+            (index for recent_entry, index in self._recent_indexes if recent_entry == entry), None
+        )
+        return recent_index or self._cache.get((self._creation.group_id, entry), load)
 
     def _cached_frames(self, entry: TierCatalogEntry, block: TierBlock) -> bytes:
         erasures = self._erasures_to_apply()

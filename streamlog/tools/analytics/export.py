@@ -50,21 +50,23 @@ async def export_topics(
         async with source.connect() as client:
             if state is None:
                 splits = await source.plan_splits(client, choices)
-                choose = (
+                choose_columns = (
                     _detect_value_columns if chooses_form else AnalyticsSource.resolve_value_columns
                 )
-                values = await choose(source, client, splits)
+                values = await choose_columns(source, client, splits)
                 state = ExportCheckpoint(partial.request, splits, _serialize_value_schema(values))
             else:
                 values = _value_columns_for_resume(source, state, chooses_form)
                 source.reporter.note(f"resuming after {format_count(state.records, 'record')}")
-            reading = client.read_splits(state.splits)
+            reader = client.read_splits(state.splits)
             async with aclosing(
-                reading.iter_arrow(values, keep_invalid=source.keep_invalid)
+                reader.iter_arrow(values, keep_invalid=source.keep_invalid)
             ) as batches:
-                suggests = chooses_form and not registry_metadata_of(values)
-                checked = _with_json_hint(batches, source.reporter) if suggests else batches
-                await _append_batches(checked, file_format, partial, state, source.reporter)
+                should_suggest_json = chooses_form and not registry_metadata_of(values)
+                export_batches = (
+                    _with_json_hint(batches, source.reporter) if should_suggest_json else batches
+                )
+                await _append_batches(export_batches, file_format, partial, state, source.reporter)
         state.result = partial.data.name
         if file_format == "parquet":
             await _convert_to_parquet(
@@ -160,45 +162,54 @@ async def _append_batches(
     reporter: Reporter,
 ) -> None:
     """Append the batches to the export's data file, and regularly save the progress as a checkpoint."""
-    left = {(split.topic, split.partition): split for split in state.splits}
+    remaining_splits = {(split.topic, split.partition): split for split in state.splits}
 
     def write(batch: pa.RecordBatch) -> None:
-        state.size_bytes += data.write(encode(batch, file_format, is_first=not state.size_bytes))
-        data.flush()
+        state.size_bytes += data_file.write(
+            encode(batch, file_format, is_first=not state.size_bytes)
+        )
+        data_file.flush()
         state.records += len(batch)
         partitions = pa.table(batch).group_by(["topic", "partition"], use_threads=False)
-        for last in partitions.aggregate([("offset", "max")]).to_pylist():
-            pair = last["topic"], last["partition"]
-            left[pair] = replace(left[pair], start=last["offset_max"] + 1)
+        for max_offset_row in partitions.aggregate([("offset", "max")]).to_pylist():
+            topic_partition = max_offset_row["topic"], max_offset_row["partition"]
+            remaining_splits[topic_partition] = replace(
+                remaining_splits[topic_partition], start=max_offset_row["offset_max"] + 1
+            )
 
     def save() -> None:
-        state.splits = list(left.values())
+        state.splits = list(remaining_splits.values())
         partial.save_checkpoint(state)
 
     def offsets_left() -> int:
-        return sum(split.end - split.start for split in left.values())
+        return sum(split.end - split.start for split in remaining_splits.values())
 
-    due_s, offsets = 0.0, offsets_left()  # A compacted topic has far fewer records than offsets.
-    with partial.open_data() as data:
+    checkpoint_due_s, total_offset_count = (
+        0.0,
+        offsets_left(),
+    )  # A compacted topic has far fewer records than offsets.
+    with partial.open_data() as data_file:
         async with reporter.meter() as progress:
             async for batch in batches:
                 await run_in_thread(functools.partial(write, batch))
                 progress.records += len(batch)
                 progress.size_bytes += batch.nbytes
-                if time.monotonic() >= due_s:
-                    progress.share = 1 - offsets_left() / offsets if offsets else None
+                if time.monotonic() >= checkpoint_due_s:
+                    progress.share = (
+                        1 - offsets_left() / total_offset_count if total_offset_count else None
+                    )
                     await run_in_thread(save)
-                    due_s = time.monotonic() + CHECKPOINT_EVERY_S
-    left.clear()
+                    checkpoint_due_s = time.monotonic() + CHECKPOINT_EVERY_S
+    remaining_splits.clear()
     await run_in_thread(save)
 
 
 async def _convert_to_parquet(
-    partial: PartialExport, schema: pa.Schema, records: int, reporter: Reporter
+    partial: PartialExport, schema: pa.Schema, record_count: int, reporter: Reporter
 ) -> None:
     """Convert the exported Arrow streams into the Parquet file."""
-    groups = read_row_groups(partial.data)
-    written = 0
+    row_groups = read_row_groups(partial.data)
+    written_count = 0
     try:
         with (
             reporter.status() as status,
@@ -206,10 +217,10 @@ async def _convert_to_parquet(
             partial.parquet_path.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
         ):
-            while (group := await run_in_thread(lambda: next(groups, None))) is not None:
-                await run_in_thread(functools.partial(writer.write_table, group))
-                written += len(group)
-                status.show(f"writing Parquet: {written:,} of {records:,} records")
+            while (row_group := await run_in_thread(lambda: next(row_groups, None))) is not None:
+                await run_in_thread(functools.partial(writer.write_table, row_group))
+                written_count += len(row_group)
+                status.show(f"writing Parquet: {written_count:,} of {record_count:,} records")
     except BaseException:
         partial.parquet_path.unlink(missing_ok=True)  # It may be what filled the disk.
         raise

@@ -75,19 +75,19 @@ def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
 
     Bytes that are not UTF-8 become base64, and an additional `NAME_encoding` column marks them.
     """
-    stored = ("key", "value" if batch.schema == RECORD_SCHEMA else "invalid_value")
+    binary_column_names = ("key", "value" if batch.schema == RECORD_SCHEMA else "invalid_value")
     for name, column in zip(
         column_names(batch.schema.names, _TEXT_FORMAT_COLUMNS), batch.columns, strict=True
     ):
-        if name not in stored:
+        if name not in binary_column_names:
             yield name, column
             continue
         try:
             texts, encodings = column.cast(pa.string()), pa.nulls(len(column), pa.string())
         except pa.ArrowInvalid:
-            kind = pa.struct({name: pa.string(), f"{name}_encoding": pa.string()})
+            struct_type = pa.struct({name: pa.string(), f"{name}_encoding": pa.string()})
             texts, encodings = pa.array(
-                [bytes_as_json_field(name, v) for v in column.to_pylist()], kind
+                [bytes_as_json_field(name, value) for value in column.to_pylist()], struct_type
             ).flatten()
         yield name, texts
         yield f"{name}_encoding", encodings
@@ -108,7 +108,10 @@ def _flatten_for_csv(name: str, column: pa.Array) -> pa.Array:
     """Convert nested values and bytes to text, because CSV has neither."""
     if pa.types.is_nested(column.type):
         return pa.array(
-            [v if v is None else _json(v) if v else "[]" for v in _to_json_values(name, column)],
+            [
+                value if value is None else _json(value) if value else "[]"
+                for value in _to_json_values(name, column)
+            ],
             pa.string(),
         )
     return (
@@ -131,12 +134,14 @@ def _escape_csv_formulas(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _to_json_values(name: str, column: pa.Array) -> list[object]:
     """Return a column as values that JSON can represent."""
-    if (kind := replace_leaf_types(column.type, _without_nanoseconds)) != column.type:
-        column = column.cast(kind)
+    if (target_type := replace_leaf_types(column.type, _without_nanoseconds)) != column.type:
+        column = column.cast(target_type)
     values: list[Any] = column.to_pylist()
     if name == "headers":
         return [
-            each and [h | bytes_as_json_field("value", h["value"]) for h in each] for each in values
+            headers
+            and [header | bytes_as_json_field("value", header["value"]) for header in headers]
+            for headers in values
         ]
     if column.type == pa.string() or pa.types.is_integer(column.type):
         return values
@@ -152,7 +157,7 @@ def _json_value(value: object) -> object:
     """Convert bytes, times, decimals, NaN and infinities to strings, as protobuf's JSON does."""
     match value:
         case dict():
-            return {name: _json_value(each) for name, each in value.items()}
+            return {name: _json_value(field_value) for name, field_value in value.items()}
         case list() | tuple():
             return list(map(_json_value, value))
         case bytes():

@@ -70,23 +70,24 @@ class PartialExport:
             return
         try:
             content = json.loads(self._checkpoint_path.read_bytes())
-            found = ExportCheckpoint(
-                **content | {"splits": [Split(**s) for s in content["splits"]]}
+            checkpoint = ExportCheckpoint(
+                **content
+                | {"splits": [Split(**split_fields) for split_fields in content["splits"]]}
             )
-            is_whole = bool(found.result) or self.data.stat().st_size >= found.size_bytes
+            is_intact = bool(checkpoint.result) or self.data.stat().st_size >= checkpoint.size_bytes
         except (ValueError, TypeError, KeyError, FileNotFoundError):
-            is_whole = False
-        if not is_whole or found.version != VERSION:
+            is_intact = False
+        if not is_intact or checkpoint.version != VERSION:
             raise CommandFailed(
                 f"{self.folder} is damaged, or of a newer version; {_START_OVER_HINT}"
             )
-        if found.request != self.request:
+        if checkpoint.request != self.request:
             raise CommandFailed(
-                f"{self.folder} is an unfinished export of '{found.request}'; these arguments resume"
+                f"{self.folder} is an unfinished export of '{checkpoint.request}'; these arguments resume"
                 f" it, {_START_OVER_HINT}",
                 EXIT_USAGE,
             )
-        self.checkpoint = found
+        self.checkpoint = checkpoint
 
     def open_data(self) -> BinaryIO:
         """Truncate the data file to the size that the checkpoint records, and open it for appending."""

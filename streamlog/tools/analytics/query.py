@@ -110,8 +110,8 @@ class _Query:
         try:
             for statement in self._parse_statements():
                 if any(
-                    each.search(statement.query)
-                    for each in (_LISTS_TABLE_NAMES, _LISTS_TABLE_COLUMNS)
+                    pattern.search(statement.query)
+                    for pattern in (_LISTS_TABLE_NAMES, _LISTS_TABLE_COLUMNS)
                 ):
                     await self._add_all_topics()
                 result = await self._bind_statement(statement)
@@ -131,7 +131,7 @@ class _Query:
         statements = self._database.extract_statements(self._sql)
         if not statements:
             raise CommandFailed("the SQL is empty; try 'select * from TOPIC limit 5'", EXIT_USAGE)
-        if any(each.type == duckdb.StatementType.LOAD for each in statements):
+        if any(statement.type == duckdb.StatementType.LOAD for statement in statements):
             raise CommandFailed(
                 "extensions of DuckDB are neither installed nor loaded here; 'streamlog export' makes"
                 " a file for a DuckDB of your own",
@@ -148,10 +148,10 @@ class _Query:
             try:
                 return await run_in_thread(partial(self._database.sql, statement), self._interrupt)
             except duckdb.CatalogException as error:
-                missing = _MISSING_TABLE.search(str(error))
-                if missing is None or missing[1] in self._registered_topics:
+                missing_table_match = _MISSING_TABLE.search(str(error))
+                if missing_table_match is None or missing_table_match[1] in self._registered_topics:
                     raise
-            await self._register_topic(missing[1])
+            await self._register_topic(missing_table_match[1])
 
     async def _register_topic(self, topic: str) -> None:
         await self._refuse_ambiguous_name(topic)
@@ -192,24 +192,26 @@ class _Query:
             return
         self._has_added_all_topics = True
         async with self._client.admin() as admin:
-            topics = [each.name for each in await admin.list_topics()]
+            topics = [topic.name for topic in await admin.list_topics()]
         if not topics:
             self._source.reporter.note("there is no topic that you may see, so there is no table")
-        taken = {name.lower(): name for (name,) in self._database.sql("show tables").fetchall()}
-        with_fields = _LISTS_TABLE_COLUMNS.search(self._sql) is not None
+        tables_by_lower_name = {
+            name.lower(): name for (name,) in self._database.sql("show tables").fetchall()
+        }
+        should_list_fields = _LISTS_TABLE_COLUMNS.search(self._sql) is not None
         for topic in topics:
-            if topic.lower() in taken:
-                if taken[topic.lower()] != topic:
-                    other = taken[topic.lower()]
+            if topic.lower() in tables_by_lower_name:
+                if tables_by_lower_name[topic.lower()] != topic:
+                    conflicting_table = tables_by_lower_name[topic.lower()]
                     self._source.reporter.note(
-                        f"{topic} is not listed: SQL cannot tell it from {other}"
+                        f"{topic} is not listed: SQL cannot tell it from {conflicting_table}"
                     )
                 continue
-            taken[topic.lower()] = topic
+            tables_by_lower_name[topic.lower()] = topic
             if self._sql_mentions(topic):
                 await self._register_even_if_unreadable(topic)
             else:
-                schema = await self._sampled_schema(topic) if with_fields else _BYTES_SCHEMA
+                schema = await self._sampled_schema(topic) if should_list_fields else _BYTES_SCHEMA
                 self._database.from_arrow(schema.empty_table()).create(f'"{topic}"')
 
     async def _register_even_if_unreadable(self, topic: str) -> None:
@@ -234,8 +236,11 @@ class _Query:
                 splits = await self._source.plan_splits(
                     self._client, [PartitionSelection(topic, None)]
                 )
-                last = [replace(s, start=max(s.start, s.end - SAMPLE_RECORDS)) for s in splits]
-                values = await self._source.resolve_value_columns(self._client, last)
+                tail_splits = [
+                    replace(split, start=max(split.start, split.end - SAMPLE_RECORDS))
+                    for split in splits
+                ]
+                values = await self._source.resolve_value_columns(self._client, tail_splits)
         except InvalidValue:
             return _BYTES_SCHEMA
         except (ClientError, CommandFailed, ModuleNotFoundError, ValueError) as error:
@@ -248,9 +253,11 @@ class _Query:
         both.
         """
         async with self._client.admin() as admin:
-            others = {each.name for each in await admin.list_topics()} - {topic}
+            other_topic_names = {
+                listed_topic.name for listed_topic in await admin.list_topics()
+            } - {topic}
         for name in re.findall(re.escape(topic), self._sql, re.IGNORECASE):
-            if name in others:
+            if name in other_topic_names:
                 raise CommandFailed(
                     f"SQL cannot tell {topic} from the topic {name}; name one of them only",
                     EXIT_USAGE,

@@ -79,7 +79,7 @@ class AnalyticsSource:
             for choice in choices
             for log in await client.read(choice.topic, partitions=choice.numbers).splits()
         }
-        bounds = {pair: (log.start, log.end) for pair, log in logs.items()}
+        bounds = {topic_partition: (log.start, log.end) for topic_partition, log in logs.items()}
         check_offset_in_range(self.range.start, bounds)
         async with client.admin() as admin:
             starts = await resolve_position_to_offsets(
@@ -89,9 +89,11 @@ class AnalyticsSource:
                 admin, client.consumer, self.range.until or PositionSpec("end"), bounds
             )
         splits = []
-        for pair, log in logs.items():
-            start = clamp_offset(starts[pair], bounds[pair])
-            splits.append(replace(log, start=start, end=clamp_offset(ends[pair], (start, log.end))))
+        for topic_partition, log in logs.items():
+            start = clamp_offset(starts[topic_partition], bounds[topic_partition])
+            splits.append(
+                replace(log, start=start, end=clamp_offset(ends[topic_partition], (start, log.end)))
+            )
         return splits
 
     async def resolve_value_columns(self, client: Client, splits: Sequence[Split]) -> Values:
@@ -101,14 +103,14 @@ class AnalyticsSource:
         """
         if not self.needs_first_pass:
             return self.values
-        reading = client.read_splits(splits)
-        find = reading.json_schema if self.values == "json" else reading.value_schema
-        finding = asyncio.create_task(find(keep_invalid=self.keep_invalid))
+        reader = client.read_splits(splits)
+        find_schema = reader.json_schema if self.values == "json" else reader.value_schema
+        schema_task = asyncio.create_task(find_schema(keep_invalid=self.keep_invalid))
         try:
             with self.reporter.status() as status:
-                while not (await asyncio.wait([finding], timeout=STATUS_EVERY_S))[0]:
-                    status.show(f"finding the fields of the values: {reading.progress.share:.0%}")
+                while not (await asyncio.wait([schema_task], timeout=STATUS_EVERY_S))[0]:
+                    status.show(f"finding the fields of the values: {reader.progress.share:.0%}")
         finally:
-            finding.cancel()
-            await asyncio.wait([finding])
-        return finding.result()
+            schema_task.cancel()
+            await asyncio.wait([schema_task])
+        return schema_task.result()

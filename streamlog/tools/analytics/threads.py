@@ -18,12 +18,12 @@ async def run_in_thread(
 
     The caller may therefore close whatever the work uses.
     """
-    running = asyncio.get_running_loop().run_in_executor(None, work)
+    work_future = asyncio.get_running_loop().run_in_executor(None, work)
     try:
-        await asyncio.wait([running])
+        await asyncio.wait([work_future])
     finally:
-        while not running.done():
+        while not work_future.done():
             interrupt()
-            await asyncio.wait([running], timeout=INTERRUPT_EVERY_S)
-        running.exception()  # Otherwise asyncio logs the exception of interrupted work.
-    return running.result()
+            await asyncio.wait([work_future], timeout=INTERRUPT_EVERY_S)
+        work_future.exception()  # Otherwise asyncio logs the exception of interrupted work.
+    return work_future.result()

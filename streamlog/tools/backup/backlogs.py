@@ -30,8 +30,12 @@ CACHED_BATCHES: Final = 128
 
 def needed_mailbox_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
     """Return the backup's `__mailboxes` topic in a list, or [] if `state` has no MQTT backlog on disk."""
-    is_needed = any(each.HasField("chunk") for each in state.hub)
-    return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES_TOPIC]
+    is_needed = any(hub_entry.HasField("chunk") for hub_entry in state.hub)
+    return [
+        saved_topic
+        for saved_topic in manifest.topics
+        if is_needed and saved_topic.topic.name == MAILBOXES_TOPIC
+    ]
 
 
 class SavedMqttBacklogs:
@@ -49,39 +53,50 @@ class SavedMqttBacklogs:
 
     def add(self, partition: int, frames: bytes) -> None:
         """Append a partition's next backed-up batches to the temporary file. Raises OSError."""
-        for at, header in iterate_frames(frames):
+        for byte_position, header in iterate_frames(frames):
             if header.record_count and not header.control:
-                place = self._file.tell()
-                size_bytes = self._file.write(header.payload(frames, at))
-                self._batches.append(((partition, header.base_offset), place, size_bytes, header))
+                file_position = self._file.tell()
+                size_bytes = self._file.write(header.payload(frames, byte_position))
+                self._batches.append(
+                    ((partition, header.base_offset), file_position, size_bytes, header)
+                )
         self._file.flush()
 
-    def fill_in_backlog_messages(self, piece: SavedPiece) -> SavedPiece:
+    def fill_in_backlog_messages(self, hub_entry: SavedPiece) -> SavedPiece:
         """Return an item of saved MQTT state with the on-disk messages that it refers to filled in.
 
         An item without such references, which are called a chunk, is returned unchanged.
         """
-        if not piece.HasField("chunk"):
-            return piece
-        filled = SavedPiece(chunk={}, number=piece.number, copies=piece.copies)
-        for entry in decode_index(piece.chunk.index):
-            index = (
-                bisect_right(self._batches, at := (piece.hub, entry.offset), key=lambda e: e[0]) - 1
+        if not hub_entry.HasField("chunk"):
+            return hub_entry
+        filled_entry = SavedPiece(chunk={}, number=hub_entry.number, copies=hub_entry.copies)
+        for index_entry in decode_index(hub_entry.chunk.index):
+            batch_index = (
+                bisect_right(
+                    self._batches,
+                    partition_and_offset := (hub_entry.hub, index_entry.offset),
+                    key=lambda batch: batch[0],
+                )
+                - 1
             )
-            record = self._cached_batch_records(index).get(at) if index >= 0 else None
-            if (message := message_from_record(record, entry)) is not None:
-                qos, retain, identifiers = entry.options
-                copy = filled.backlog.add(message=message).copies.add(qos=qos, retain=retain)
-                copy.mailbox[:] = piece.copies[0].mailbox
+            record = (
+                self._cached_batch_records(batch_index).get(partition_and_offset)
+                if batch_index >= 0
+                else None
+            )
+            if (message := message_from_record(record, index_entry)) is not None:
+                qos, retain, identifiers = index_entry.options
+                copy = filled_entry.backlog.add(message=message).copies.add(qos=qos, retain=retain)
+                copy.mailbox[:] = hub_entry.copies[0].mailbox
                 copy.identifiers[:] = identifiers
-        return filled
+        return filled_entry
 
     def _decode_batch(self, index: int) -> dict[tuple[int, int], Record]:
-        (partition, base_offset), place, size_bytes, header = self._batches[index]
-        self._file.seek(place)
-        about = header.codec, header.uncompressed_bytes, self._decompressor
-        records = decode_payload(self._file.read(size_bytes), *about).records
-        return {(partition, base_offset + each.offset_delta): each for each in records}
+        (partition, base_offset), file_position, size_bytes, header = self._batches[index]
+        self._file.seek(file_position)
+        decode_arguments = header.codec, header.uncompressed_bytes, self._decompressor
+        records = decode_payload(self._file.read(size_bytes), *decode_arguments).records
+        return {(partition, base_offset + record.offset_delta): record for record in records}
 
 
 @asynccontextmanager
@@ -94,14 +109,22 @@ async def load_saved_backlogs(
     """
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
         backlogs = SavedMqttBacklogs(file)
-        partitions = [each for topic in topics for each in enumerate(topic.partitions)]
-        for number, chunk in [
-            (n, each) for n, partition in partitions for each in partition.chunks
+        partitions = [
+            numbered_partition
+            for topic in topics
+            for numbered_partition in enumerate(topic.partitions)
+        ]
+        for partition_id, chunk in [
+            (partition_id, chunk)
+            for partition_id, partition in partitions
+            for chunk in partition.chunks
         ]:
             frames = await repository.read(chunk.part, "the waiting messages of MQTT sessions")
             try:
-                backlogs.add(number, frames)
+                backlogs.add(partition_id, frames)
             except OSError as error:
-                why = f"the waiting messages of MQTT sessions do not fit into a temporary file: {error}"
-                raise CommandFailed(f"{why}; set TMPDIR to a folder with more room") from None
+                error_message = f"the waiting messages of MQTT sessions do not fit into a temporary file: {error}"
+                raise CommandFailed(
+                    f"{error_message}; set TMPDIR to a folder with more room"
+                ) from None
         yield backlogs

@@ -43,7 +43,7 @@ class Cut:
     def state(self, *sources: str) -> State:
         """Parse and merge the named sections of the snapshot, such as "topics"."""
         return State.FromString(
-            b"".join(page for each in sources for page in self.pages.get(each, ()))
+            b"".join(page for source in sources for page in self.pages.get(source, ()))
         )
 
 
@@ -58,13 +58,15 @@ class BackupClient:
         """The reason why a cut or a call to a leader is being retried."""
 
     async def take_cut(
-        self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0
+        self, excluded_patterns: Sequence[str], known_versions: Mapping[str, str], hold_id: int = 0
     ) -> Cut:
         """Have the cluster take a consistent snapshot, and download the sections that have changed.
 
-        `known` maps the sections that the caller already has to their versions.
+        `known_versions` maps the sections that the caller already has to their versions.
         """
-        request = pb.TakeCutRequest(excluded=excluded, known=known, hold_id=hold_id)
+        request = pb.TakeCutRequest(
+            excluded=excluded_patterns, known=known_versions, hold_id=hold_id
+        )
         await self._metadata.refresh()
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
         while True:
@@ -85,19 +87,23 @@ class BackupClient:
     async def _take_cut_at_node(
         self, connection: NodeConnection, request: pb.TakeCutRequest
     ) -> Cut:
-        taken = await connection.unary(request, pb.TakeCutResponse, CUT_TIMEOUT_MS)
-        versions = dict(sorted(taken.versions.items()))
+        cut_response = await connection.unary(request, pb.TakeCutResponse, CUT_TIMEOUT_MS)
+        versions = dict(sorted(cut_response.versions.items()))
         pages = dict[str, list[bytes]]()
         for source, version in versions.items():
             is_complete = request.known.get(source) == version
             while not is_complete:
-                read = pages.setdefault(source, [])
-                page_request = pb.ReadCutRequest(cut_id=taken.cut_id, source=source, page=len(read))
-                answer = await connection.unary(page_request, pb.ReadCutResponse, CUT_TIMEOUT_MS)
-                read.append(answer.state)
-                is_complete = answer.is_last
+                source_pages = pages.setdefault(source, [])
+                page_request = pb.ReadCutRequest(
+                    cut_id=cut_response.cut_id, source=source, page=len(source_pages)
+                )
+                page_response = await connection.unary(
+                    page_request, pb.ReadCutResponse, CUT_TIMEOUT_MS
+                )
+                source_pages.append(page_response.state)
+                is_complete = page_response.is_last
         cluster_id = self._metadata.connections.cluster_id
-        return Cut(cluster_id, taken.cut_id, taken.taken_at_ms, versions, pages)
+        return Cut(cluster_id, cut_response.cut_id, cut_response.taken_at_ms, versions, pages)
 
     async def call_leader(
         self,
@@ -114,8 +120,8 @@ class BackupClient:
             self.retry_cause = error_from_proto(answer.error) if is_refused else None
             return [answer]
 
-        known = await self._metadata.topic(topic, partitions=request.partition + 1)
-        if known.topic_id > request.topic_id:
+        topic_metadata = await self._metadata.topic(topic, partitions=request.partition + 1)
+        if topic_metadata.topic_id > request.topic_id:
             raise local_error(
                 Reason.UNKNOWN_TOPIC, f"topic {topic!r} was deleted and created again"
             )

@@ -30,18 +30,20 @@ async def back_up_continuously(
     the object store, the attempts continue. Any other failure is raised.
     """
     now_s = asyncio.get_running_loop().time
-    began_s = regular_s = now_s()
-    pruned_s = -math.inf
+    began_s = last_regular_backup_s = now_s()
+    last_prune_s = -math.inf
     while True:
         await asyncio.sleep(max(began_s + interval_s - now_s(), interval_s / 5))
         began_s = now_s()
         try:
-            saved = await saver.save(interim=began_s - regular_s < REGULAR_BACKUP_INTERVAL_S)
-            report(saved)
-            if not saved.manifest.is_interim:
-                regular_s = began_s
-            if began_s - pruned_s >= PRUNE_INTERVAL_S:
-                pruned_s = began_s
+            saved_backup = await saver.save(
+                interim=began_s - last_regular_backup_s < REGULAR_BACKUP_INTERVAL_S
+            )
+            report(saved_backup)
+            if not saved_backup.manifest.is_interim:
+                last_regular_backup_s = began_s
+            if began_s - last_prune_s >= PRUNE_INTERVAL_S:
+                last_prune_s = began_s
                 await catalog.prune(keep_ms)
         except (StoreFailed, ClientError) as error:
             if isinstance(error, ClientError) and not error.retriable:

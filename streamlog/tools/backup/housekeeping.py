@@ -52,13 +52,13 @@ async def lock_location(
     """
     name = f"{LOCKS}/{token}"
     content = holder.encode()
-    writing = asyncio.Lock()
+    write_lock = asyncio.Lock()
 
     async def renew() -> None:
         while True:
             await asyncio.sleep(LOCK_RENEW_INTERVAL_S)
             with suppress(StoreFailed):
-                async with writing:
+                async with write_lock:
                     await store.put(name, content)
 
     # The lock is written like a manifest, so that a store refuses that before anything is copied.
@@ -67,7 +67,7 @@ async def lock_location(
             f"{store.location} has no conditional writes, so only the lock keeps two backups apart;"
             " do not start two at the same time"
         )
-    renewing = asyncio.create_task(renew())
+    renewal_task = asyncio.create_task(renew())
     try:
         await _wait_for_other_locks(store, name, note)
         yield
@@ -75,15 +75,17 @@ async def lock_location(
         try:  # A cancelled renewal could reach the store after the deletion, and restore the lock.
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOCK_RENEW_INTERVAL_S):
-                    await writing.acquire()
+                    await write_lock.acquire()
         finally:
-            renewing.cancel()
-        await asyncio.wait([renewing])
+            renewal_task.cancel()
+        await asyncio.wait([renewal_task])
         with suppress(StoreFailed):
             await store.delete(name)
 
 
-async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[str], None]) -> None:
+async def _wait_for_other_locks(
+    store: ObjectStore, own_lock_name: str, note: Callable[[str], None]
+) -> None:
     """Wait until other processes' locks on the location expire. Raise CommandFailed if one is renewed.
 
     Waiting is needed because a scheduler such as Kubernetes restarts a killed backup long before the
@@ -94,18 +96,20 @@ async def _wait_for_other_locks(store: ObjectStore, own: str, note: Callable[[st
     while True:
         locks = await store.list_objects(LOCKS)
         must_wait = False
-        now_ms = max((each.modified_at_ms for each in locks), default=0)  # The store's own time.
-        for other in (each for each in locks if not each.name.startswith(own)):
-            is_new = other.name not in first_seen
-            written_ms, seen_s = first_seen.setdefault(other.name, (other.modified_at_ms, clock()))
-            if other.modified_at_ms != written_ms:
+        now_ms = max((lock.modified_at_ms for lock in locks), default=0)  # The store's own time.
+        for other_lock in (lock for lock in locks if not lock.name.startswith(own_lock_name)):
+            is_new = other_lock.name not in first_seen
+            written_ms, seen_s = first_seen.setdefault(
+                other_lock.name, (other_lock.modified_at_ms, clock())
+            )
+            if other_lock.modified_at_ms != written_ms:
                 with suppress(ObjectMissing):
-                    who = (await store.get(other.name))[:200].decode(errors="replace")
+                    lock_holder = (await store.get(other_lock.name))[:200].decode(errors="replace")
                     raise CommandFailed(
-                        f"another backup is writing to {store.location} ({who}); wait until it ends"
+                        f"another backup is writing to {store.location} ({lock_holder}); wait until it ends"
                     )
             elif max(now_ms - written_ms, (clock() - seen_s) * 1_000) > LOCK_EXPIRY_MS:
-                await store.delete(other.name)
+                await store.delete(other_lock.name)
             else:
                 must_wait = True
                 if is_new:
@@ -157,14 +161,18 @@ class BackupSummary:
     @classmethod
     def of(cls, manifest: Manifest) -> BackupSummary:
         """Summarize a backup from its manifest."""
-        topics = [each for each in manifest.topics if not is_internal(each.topic.name)]
-        partitions = (each for topic in topics for each in topic.partitions)
+        topics = [
+            saved_topic
+            for saved_topic in manifest.topics
+            if not is_internal(saved_topic.topic.name)
+        ]
+        partitions = (partition for topic in topics for partition in topic.partitions)
         return cls(
             manifest.number,
             "interim" if manifest.is_interim else "regular",
             manifest.taken_at_ms,
             len(topics),
-            sum(chunk.records for each in partitions for chunk in each.chunks),
+            sum(chunk.records for partition in partitions for chunk in partition.chunks),
             sum(part.length for part, _ in parts_of(manifest)),
             manifest.cluster_id,
         )
@@ -182,19 +190,19 @@ class BackupCatalog:
 
     async def summaries(self) -> list[BackupSummary]:
         """Return a summary of each backup at the location, oldest first."""
-        found = {}
-        for number in await self._repository.backup_numbers():
+        summaries_by_number = {}
+        for backup_number in await self._repository.backup_numbers():
             try:
-                known = self._summaries.get(number)
-                found[number] = known or BackupSummary.of(
-                    await self._repository.read_manifest(number)
+                cached_summary = self._summaries.get(backup_number)
+                summaries_by_number[backup_number] = cached_summary or BackupSummary.of(
+                    await self._repository.read_manifest(backup_number)
                 )
             except BackupDamaged:
-                found[number] = BackupSummary(number, "damaged")
+                summaries_by_number[backup_number] = BackupSummary(backup_number, "damaged")
             except ObjectMissing:
                 continue
-        self._summaries = found
-        return list(found.values())
+        self._summaries = summaries_by_number
+        return list(summaries_by_number.values())
 
     async def prune(self, keep_ms: int | None) -> list[int]:
         """Delete interim backups, and those that are over `keep_ms` older than the newest.
@@ -202,47 +210,55 @@ class BackupCatalog:
         Return the numbers of the deleted backups. The newest backup always stays, and so do the backups
         that `protect_from_pruning` protects.
         """
-        *older, newest = await self.summaries()
-        limit_ms = 0 if keep_ms is None else newest.taken_at_ms - keep_ms
-        expired = max((each.backup for each in older if 0 < each.taken_at_ms < limit_ms), default=0)
-        holds = await self._protected_backups(newest.taken_at_ms)
-        removed = [
-            each.backup
-            for each in older
-            if (each.kind == "interim" or each.backup <= expired) and each.backup not in holds
+        *older_summaries, newest_summary = await self.summaries()
+        cutoff_ms = 0 if keep_ms is None else newest_summary.taken_at_ms - keep_ms
+        last_expired_number = max(
+            (summary.backup for summary in older_summaries if 0 < summary.taken_at_ms < cutoff_ms),
+            default=0,
+        )
+        protected_numbers = await self._protected_backups(newest_summary.taken_at_ms)
+        pruned_numbers = [
+            summary.backup
+            for summary in older_summaries
+            if (summary.kind == "interim" or summary.backup <= last_expired_number)
+            and summary.backup not in protected_numbers
         ]
-        await map_concurrently(map(manifest_name, removed), self._store.delete)
-        await self._delete_unused_data(sorted(self._summaries.keys() - removed))
-        return removed
+        await map_concurrently(map(manifest_name, pruned_numbers), self._store.delete)
+        await self._delete_unused_data(sorted(self._summaries.keys() - pruned_numbers))
+        return pruned_numbers
 
     async def _protected_backups(self, now_ms: int) -> list[int]:
         """Return the numbers of the backups that `protect_from_pruning` protects. Delete expired markers."""
-        numbers = []
-        for each in await self._store.list_objects(HOLDS):
-            if found := re.match(rf"{HOLDS}/([0-9]{{12}})-", each.name):
-                if now_ms - each.modified_at_ms > HOLD_EXPIRY_MS:
-                    await self._store.delete(each.name)
+        backup_numbers = []
+        for marker in await self._store.list_objects(HOLDS):
+            if match := re.match(rf"{HOLDS}/([0-9]{{12}})-", marker.name):
+                if now_ms - marker.modified_at_ms > HOLD_EXPIRY_MS:
+                    await self._store.delete(marker.name)
                 else:
-                    numbers.append(int(found[1]))
-        return numbers
+                    backup_numbers.append(int(match[1]))
+        return backup_numbers
 
-    async def _delete_unused_data(self, kept: list[int]) -> None:
-        """Delete the data objects that no manifest of the `kept` backups refers to.
+    async def _delete_unused_data(self, kept_backup_numbers: list[int]) -> None:
+        """Delete the data objects that no manifest of the kept backups refers to.
 
         An object is used by consecutive backups, beginning with the backup that wrote it. So for each
         object, only one manifest has to be read: that of the oldest kept backup that is not older than
         the object.
         """
-        candidates: dict[int, set[str]] = {}
-        predecessors = dict(zip(kept, [0, *kept], strict=False))
-        for each in await self._store.list_objects(DATA):
-            found = re.match(rf"{DATA}/([0-9]{{12}})-[0-9a-f]{{16}}", each.name)
-            if found and int(found[1]) <= kept[-1]:
-                candidates.setdefault(kept[bisect_left(kept, int(found[1]))], set()).add(each.name)
-        for number, names in candidates.items():
-            if self._predecessors_at_last_prune.get(number) != predecessors[number]:
+        names_by_backup: dict[int, set[str]] = {}
+        predecessors = dict(zip(kept_backup_numbers, [0, *kept_backup_numbers], strict=False))
+        for data_object in await self._store.list_objects(DATA):
+            match = re.match(rf"{DATA}/([0-9]{{12}})-[0-9a-f]{{16}}", data_object.name)
+            if match and int(match[1]) <= kept_backup_numbers[-1]:
+                names_by_backup.setdefault(
+                    kept_backup_numbers[bisect_left(kept_backup_numbers, int(match[1]))], set()
+                ).add(data_object.name)
+        for backup_number, names in names_by_backup.items():
+            if self._predecessors_at_last_prune.get(backup_number) != predecessors[backup_number]:
                 with suppress(BackupDamaged):
-                    manifest = await self._repository.read_manifest(number)
-                    unused = names.difference(object_name(part) for part, _ in parts_of(manifest))
-                    await map_concurrently(sorted(unused), self._store.delete)
+                    manifest = await self._repository.read_manifest(backup_number)
+                    unused_names = names.difference(
+                        object_name(part) for part, _ in parts_of(manifest)
+                    )
+                    await map_concurrently(sorted(unused_names), self._store.delete)
         self._predecessors_at_last_prune = predecessors

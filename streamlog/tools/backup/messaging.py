@@ -48,92 +48,94 @@ class SavedMessagingCatalog:
 
     def __init__(self, manifest: Manifest, saved: State) -> None:
         self._cut_id = manifest.cut_id
-        self._topics = {each.topic.name: each.topic for each in manifest.topics}
+        self._topics = {
+            saved_topic.topic.name: saved_topic.topic for saved_topic in manifest.topics
+        }
         self._entries = in_dependency_order(map(decode_entry, saved.messaging))
         self._queues = {
-            each.stored_name: each for each in self._entries if isinstance(each, CatalogQueue)
+            entry.stored_name: entry for entry in self._entries if isinstance(entry, CatalogQueue)
         }
-        stored = {*self._topics, *(each.head.name for each in saved.queues)}
+        saved_names = {*self._topics, *(native_queue.head.name for native_queue in saved.queues)}
         self.topics_of_unused_queues = {
-            name for name, each in self._queues.items() if not each.forward_to
-        } - stored
+            name for name, queue in self._queues.items() if not queue.forward_to
+        } - saved_names
         """The topic names of the stored queues that never had a message, and so have no topic."""
 
     def topics_of_deleted_queues(self) -> set[str]:
         """Return the backed-up topics that belonged to broker queues deleted before the backup."""
-        return {name for name, each in self._topics.items() if is_stored_queue_topic(each)} - set(
+        return {name for name, topic in self._topics.items() if is_stored_queue_topic(topic)} - set(
             self._queues
         )
 
-    def is_orphaned_queue(self, native: QueueChange) -> bool:
+    def is_orphaned_queue(self, native_queue: QueueChange) -> bool:
         """Return whether a native queue only served a broker queue whose topic the backup lacks.
 
         That includes a broker queue that had been deleted. Such a native queue is not restored.
         """
-        name = native.head.name
+        name = native_queue.head.name
         if queue := self._queues.get(name):
             return _topic_of(queue) not in self._topics
-        if list(bound_topics(native.definition)) == [name] and name.startswith(STORED_PREFIX):
+        if list(bound_topics(native_queue.definition)) == [name] and name.startswith(STORED_PREFIX):
             return name not in self._topics or is_stored_queue_topic(self._topics[name])
         return name.startswith(STORED_PREFIX) and f".{FORWARDER_PREFIX}" in name
 
     def entries_to_declare(
-        self, restored: Collection[str], present: State, *, is_whole: bool
+        self, restored_topics: Collection[str], cluster_state: State, *, is_whole: bool
     ) -> list[bytes]:
         """Return the encoded catalog entries to restore, such as exchanges, in dependency order.
 
-        `restored` names the topics that are restored. Raises StreamlogError if the target cluster's
+        `restored_topics` names the topics that are restored. Raises StreamlogError if the target cluster's
         catalog would refuse an entry.
         """
-        snapshot = Change(version=1, put=present.messaging).SerializeToString()
+        snapshot = Change(version=1, put=cluster_state.messaging).SerializeToString()
         draft = CatalogDraft(CatalogMachine().restore(snapshot))
-        chosen = (
-            self._choose_all_entries(restored)
+        chosen_entries = (
+            self._choose_all_entries(restored_topics)
             if is_whole
-            else self._choose_entries_of_topics(restored)
+            else self._choose_entries_of_topics(restored_topics)
         )
         return [
-            encode_entry(each)
-            for each in map(self._with_new_queue_id, chosen)
-            if _binding_destination_exists(each, draft.topology)
-            and draft.apply_command(ACTION_DECLARE, each)
+            encode_entry(entry)
+            for entry in map(self._with_new_queue_id, chosen_entries)
+            if _binding_destination_exists(entry, draft.topology)
+            and draft.apply_command(ACTION_DECLARE, entry)
         ]
 
-    def _choose_all_entries(self, restored: Collection[str]) -> list[CatalogEntry]:
+    def _choose_all_entries(self, restored_topics: Collection[str]) -> list[CatalogEntry]:
         """Return all catalog entries, except the queues whose topics are excluded from the restore.
 
         A queue whose own topic is not in the backup is restored empty.
         """
-        known = {*self._topics, *self.topics_of_unused_queues}
+        known_topics = {*self._topics, *self.topics_of_unused_queues}
         return [
-            each
-            for each in self._entries
-            if not isinstance(each, CatalogQueue)
-            or _topic_of(each) in restored
-            or not (each.source_topic or each.stored_name in known)
+            entry
+            for entry in self._entries
+            if not isinstance(entry, CatalogQueue)
+            or _topic_of(entry) in restored_topics
+            or not (entry.source_topic or entry.stored_name in known_topics)
         ]
 
-    def _choose_entries_of_topics(self, restored: Collection[str]) -> list[CatalogEntry]:
+    def _choose_entries_of_topics(self, restored_topics: Collection[str]) -> list[CatalogEntry]:
         """Return the restored topics' queues and bindings, with their exchanges and virtual hosts."""
-        queues = [each for each in self._queues.values() if _topic_of(each) in restored]
-        names = {(each.vhost, each.name) for each in queues}
-        fed = {
-            (each.vhost, each.forward_to)
-            for each in queues
-            if each.forward_to and not each.name.startswith(DELAY_PREFIX)
+        queues = [queue for queue in self._queues.values() if _topic_of(queue) in restored_topics]
+        queue_keys = {(queue.vhost, queue.name) for queue in queues}
+        target_exchanges = {
+            (queue.vhost, queue.forward_to)
+            for queue in queues
+            if queue.forward_to and not queue.name.startswith(DELAY_PREFIX)
         }
         bindings = [
-            each
-            for each in self._entries
-            if isinstance(each, CatalogBinding)
+            entry
+            for entry in self._entries
+            if isinstance(entry, CatalogBinding)
             and (
-                (each.kind == QUEUE and (each.vhost, each.destination) in names)
-                or (each.kind == TOPIC and each.destination in restored)
-                or (each.vhost, each.source) in fed
+                (entry.kind == QUEUE and (entry.vhost, entry.destination) in queue_keys)
+                or (entry.kind == TOPIC and entry.destination in restored_topics)
+                or (entry.vhost, entry.source) in target_exchanges
             )
         ]
-        keys = set(map(entry_key, _with_vhosts_and_exchanges([*queues, *bindings])))
-        return [each for each in self._entries if entry_key(each) in keys]
+        entry_keys = set(map(entry_key, _with_vhosts_and_exchanges([*queues, *bindings])))
+        return [entry for entry in self._entries if entry_key(entry) in entry_keys]
 
     def _with_new_queue_id(self, entry: CatalogEntry) -> CatalogEntry:
         """Give a queue a new id, and forget its earlier consumers and any deletion under way."""
@@ -151,11 +153,11 @@ def _topic_of(queue: CatalogQueue) -> str:
 def _with_vhosts_and_exchanges(
     entries: Sequence[CatalogQueue | CatalogBinding],
 ) -> Iterator[CatalogEntry]:
-    for each in entries:
-        yield each
-        yield CatalogVirtualHost(each.vhost)
+    for entry in entries:
+        yield entry
+        yield CatalogVirtualHost(entry.vhost)
         yield CatalogExchange(
-            each.vhost, each.forward_to if isinstance(each, CatalogQueue) else each.source
+            entry.vhost, entry.forward_to if isinstance(entry, CatalogQueue) else entry.source
         )
 
 

@@ -34,22 +34,37 @@ ProgressCallback = Callable[[int, int, int], None]
 
 
 def reusable_chunks(
-    saved: SavedPartition, before: Bounds, now: Bounds, *, compacts: bool
+    saved_partition: SavedPartition,
+    previous_bounds: Bounds,
+    current_bounds: Bounds,
+    *,
+    compacts: bool,
 ) -> SavedPartition:
     """Return the chunks of a partition's previous backup that the next backup need not copy again.
 
-    `before` and `now` describe the partition's log at the time of each backup.
+    `previous_bounds` and `current_bounds` describe the partition's log at the time of each backup.
     """
-    size_bytes = sum(each.part.length for each in saved.chunks)
-    is_bloated = compacts and size_bytes > BLOAT_FACTOR_MAX * now.size_bytes + CHUNK_BYTES
-    if is_bloated or before.recovery_epoch != now.recovery_epoch:
+    size_bytes = sum(chunk.part.length for chunk in saved_partition.chunks)
+    is_bloated = (
+        compacts and size_bytes > BLOAT_FACTOR_MAX * current_bounds.size_bytes + CHUNK_BYTES
+    )
+    if is_bloated or previous_bounds.recovery_epoch != current_bounds.recovery_epoch:
         return SavedPartition()
     # The copy lacks the records of these transactions, which may have been committed since.
-    ended = (each.first_offset for each in before.unfinished if each not in now.unfinished)
-    limit = min(ended, default=now.end)
-    chunks = [each for each in saved.chunks if now.start < each.end <= limit]
+    ended_first_offsets = (
+        transaction.first_offset
+        for transaction in previous_bounds.unfinished
+        if transaction not in current_bounds.unfinished
+    )
+    limit_offset = min(ended_first_offsets, default=current_bounds.end)
+    chunks = [
+        chunk
+        for chunk in saved_partition.chunks
+        if current_bounds.start < chunk.end <= limit_offset
+    ]
     return SavedPartition(
-        chunks=chunks[: _first_chunk_to_merge(chunks)], compacted_below=saved.compacted_below
+        chunks=chunks[: _first_chunk_to_merge(chunks)],
+        compacted_below=saved_partition.compacted_below,
     )
 
 
@@ -59,7 +74,7 @@ def _first_chunk_to_merge(chunks: Sequence[Chunk]) -> int:
     They are merged by copying their records again, and only if the result is much larger than each of
     them.
     """
-    first = len(chunks)
+    first_index = len(chunks)
     total_bytes = 0
     largest_bytes = 0
     for index in reversed(range(len(chunks))):
@@ -68,8 +83,8 @@ def _first_chunk_to_merge(chunks: Sequence[Chunk]) -> int:
         total_bytes = total_bytes + size_bytes
         largest_bytes = max(largest_bytes, size_bytes)
         if len(chunks) - index >= CHUNKS_TO_JOIN_MIN and total_bytes >= 4 * largest_bytes:
-            first = index
-    return first
+            first_index = index
+    return first_index
 
 
 class PartitionBackup:
@@ -85,7 +100,7 @@ class PartitionBackup:
         self._saved = saved
         self._log_bounds = bounds = topic.partitions[number]
         self._last_stable_offset = min(
-            (each.first_offset for each in bounds.unfinished), default=bounds.end
+            (transaction.first_offset for transaction in bounds.unfinished), default=bounds.end
         )
         self._begin_chunk_at(saved.chunks[-1].end if saved.chunks else bounds.start)
 
@@ -102,64 +117,64 @@ class PartitionBackup:
         False means that retention or compaction removed needed records, so a newer snapshot must be
         taken.
         """
-        saved = self._saved
-        end = self._log_bounds.end
-        fits = True
+        saved_partition = self._saved
+        end_offset = self._log_bounds.end
+        is_complete = True
         request = ReadFramesRequest(
             topic_id=self.topic.topic_id, partition=self.number, bounds=self._log_bounds
         )
-        while (offset := self._chunk.end) < end:
+        while (offset := self._chunk.end) < end_offset:
             request.offset = offset
-            answer = await calls.call_leader(self.topic.name, request, ReadFramesResponse)
-            if not (saved.chunks or self._frames):
-                saved.compacted_below = answer.compacted_below
-            elif answer.tombstones_below > max(offset, saved.compacted_below):
-                saved.Clear()
+            response = await calls.call_leader(self.topic.name, request, ReadFramesResponse)
+            if not (saved_partition.chunks or self._frames):
+                saved_partition.compacted_below = response.compacted_below
+            elif response.tombstones_below > max(offset, saved_partition.compacted_below):
+                saved_partition.Clear()
                 return False
-            if answer.cleaned_below > self._last_stable_offset:
-                end = self._last_stable_offset
-                fits = False
+            if response.cleaned_below > self._last_stable_offset:
+                end_offset = self._last_stable_offset
+                is_complete = False
             # The records of open transactions are copied again later, so they begin a chunk.
             self._add_frames(
-                answer.frames,
-                self._last_stable_offset if offset < self._last_stable_offset else end,
+                response.frames,
+                self._last_stable_offset if offset < self._last_stable_offset else end_offset,
                 on_progress,
             )
             if self._chunk.end == offset:
-                fits = False
+                is_complete = False
                 break
             if len(self._frames) >= CHUNK_BYTES or self._chunk.end == self._last_stable_offset:
                 await self._store_chunk(writer)
         await self._store_chunk(writer)
-        return fits
+        return is_complete
 
-    def _add_frames(self, frames: bytes, limit: int, on_progress: ProgressCallback) -> None:
-        """Verify the fetched batches up to offset `limit`, and buffer them for the next upload."""
+    def _add_frames(self, frames: bytes, limit_offset: int, on_progress: ProgressCallback) -> None:
+        """Verify the fetched batches up to `limit_offset`, and buffer them for the next upload."""
         chunk = self._chunk
         offset = self._chunk.end
-        end = offset
-        records = 0
+        end_offset = offset
+        record_count = 0
         size_bytes = 0
         try:
-            for at, header in iterate_frames(frames):
-                if header.end_offset > limit:
+            for byte_position, header in iterate_frames(frames):
+                if header.end_offset > limit_offset:
                     break
-                check_frame(frames, at, header)
-                end = header.end_offset
-                size_bytes = at + header.frame_bytes
-                records += 0 if header.control else header.record_count
+                check_frame(frames, byte_position, header)
+                end_offset = header.end_offset
+                size_bytes = byte_position + header.frame_bytes
+                record_count += 0 if header.control else header.record_count
         except CorruptFrame as error:
-            where = f"partition {self.number} of topic {self.topic.name}"
+            partition_label = f"partition {self.number} of topic {self.topic.name}"
             raise CommandFailed(
-                f"the records of {where} arrived damaged at offset {end}: {error.detail}"
+                f"the records of {partition_label} arrived damaged at offset {end_offset}: {error.detail}"
             ) from None
         frames = frames[:size_bytes]
         if frames and read_header(frames).base_offset < offset:  # It was trimmed, or merged.
-            frames, removed = remove_records(frames, offset, end)
-            records -= removed
+            frames, removed_count = remove_records(frames, offset, end_offset)
+            record_count -= removed_count
         self._frames += frames
-        chunk.end, chunk.records = end, chunk.records + records
-        on_progress(end - offset, records, len(frames))
+        chunk.end, chunk.records = end_offset, chunk.records + record_count
+        on_progress(end_offset - offset, record_count, len(frames))
 
     async def _store_chunk(self, writer: BackupDataWriter) -> None:
         if self._frames:

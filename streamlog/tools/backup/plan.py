@@ -70,8 +70,8 @@ class RestoreOptions:
 
     def includes_topic(self, topic: str) -> bool:
         """Return whether a topic matches the patterns to restore, and none of the excluded patterns."""
-        is_named = any(fnmatchcase(topic, each) for each in self.topics or "*")
-        return is_named and not any(fnmatchcase(topic, each) for each in self.excluded)
+        is_named = any(fnmatchcase(topic, pattern) for pattern in self.topics or "*")
+        return is_named and not any(fnmatchcase(topic, pattern) for pattern in self.excluded)
 
 
 @dataclass(slots=True)
@@ -103,135 +103,153 @@ class RestorePlan:
     @property
     def is_resumed(self) -> bool:
         """Whether the plan continues an interrupted restore. Read this only before the plan is run."""
-        return any(each.topic_id for each in self.topics)
+        return any(topic.topic_id for topic in self.topics)
 
 
 def plan_restore(
-    manifest: Manifest, saved: State, target: Cut, choice: RestoreOptions
+    manifest: Manifest, saved_state: State, target: Cut, options: RestoreOptions
 ) -> RestorePlan:
     """Decide which topics and state to restore into the `target` cluster. Raises CommandFailed.
 
-    `saved` is the backed-up state that the user chose, such as consumer groups and queues, plus the
+    `saved_state` is the backed-up state that the user chose, such as consumer groups and queues, plus the
     schemas.
     """
     plan = RestorePlan(manifest)
-    present = target.state(*target.versions)
-    catalog = SavedMessagingCatalog(manifest, saved)
-    leftovers = set[str]()
-    queues = list(saved.queues)
-    if "messaging" in choice.kinds and CATALOG_SOURCE in manifest.states:
-        leftovers = catalog.topics_of_deleted_queues()
-        queues = [each for each in queues if not catalog.is_orphaned_queue(each)]
-    _plan_topics(plan, present, target, choice, leftovers, catalog.topics_of_unused_queues)
-    _plan_groups(plan, saved, present)
-    _plan_queues(plan, queues, present, leftovers)
-    _plan_messaging(plan, catalog, present, choice)
-    ids = {each.saved.topic.topic_id for each in plan.topics}
-    plan.state.scheduled.extend(each for each in saved.scheduled if each.topic_id in ids)
-    _plan_schemas(plan, saved, present, restores="schemas" in choice.kinds)
-    _plan_access(plan, saved, present)
-    users = {"", *(each.user.name for each in (*present.access, *plan.state.access))}
+    cluster_state = target.state(*target.versions)
+    catalog = SavedMessagingCatalog(manifest, saved_state)
+    leftover_topics = set[str]()
+    queues = list(saved_state.queues)
+    if "messaging" in options.kinds and CATALOG_SOURCE in manifest.states:
+        leftover_topics = catalog.topics_of_deleted_queues()
+        queues = [queue for queue in queues if not catalog.is_orphaned_queue(queue)]
+    _plan_topics(
+        plan, cluster_state, target, options, leftover_topics, catalog.topics_of_unused_queues
+    )
+    _plan_groups(plan, saved_state, cluster_state)
+    _plan_queues(plan, queues, cluster_state, leftover_topics)
+    _plan_messaging(plan, catalog, cluster_state, options)
+    topic_ids = {topic.saved.topic.topic_id for topic in plan.topics}
+    plan.state.scheduled.extend(
+        schedule_change
+        for schedule_change in saved_state.scheduled
+        if schedule_change.topic_id in topic_ids
+    )
+    _plan_schemas(plan, saved_state, cluster_state, restores="schemas" in options.kinds)
+    _plan_access(plan, saved_state, cluster_state)
+    users = {"", *(entry.user.name for entry in (*cluster_state.access, *plan.state.access))}
     _check_queue_owners_exist(plan, users)
-    if not choice.topics:
-        _plan_mqtt_state(plan, saved, present, users)
+    if not options.topics:
+        _plan_mqtt_state(plan, saved_state, cluster_state, users)
     return plan
 
 
 def _plan_topics(
     plan: RestorePlan,
-    present: State,
+    cluster_state: State,
     target: Cut,
-    choice: RestoreOptions,
-    leftovers: set[str],
-    unused: set[str],
+    options: RestoreOptions,
+    leftover_topics: set[str],
+    unused_queue_topics: set[str],
 ) -> None:
     manifest = plan.manifest
-    existing = {each.name: each for each in present.topics}
+    existing_topics = {topic.name: topic for topic in cluster_state.topics}
     restore_id = str(manifest.cut_id % 2**53 + 1)
-    for each in (saved.topic for saved in manifest.topics):
-        if (found := existing.get(each.name)) is not None and (
-            (target.cluster_id, found.topic_id) == (manifest.cluster_id, each.topic_id)
-            or found.settings.get(RESTORE_ID) == restore_id
+    for topic in (saved_topic.topic for saved_topic in manifest.topics):
+        if (existing_topic := existing_topics.get(topic.name)) is not None and (
+            (target.cluster_id, existing_topic.topic_id) == (manifest.cluster_id, topic.topic_id)
+            or existing_topic.settings.get(RESTORE_ID) == restore_id
         ):
-            plan.existing_topic_ids[each.topic_id] = found.topic_id
-    in_the_way = []
-    finished = []
-    for saved in _choose_topics(manifest, choice, unused):
-        if saved.topic.name in leftovers:
+            plan.existing_topic_ids[topic.topic_id] = existing_topic.topic_id
+    conflicting_names = []
+    finished_names = []
+    for saved_topic in _choose_topics(manifest, options, unused_queue_topics):
+        if saved_topic.topic.name in leftover_topics:
             plan.notes.append(
-                f"topic {saved.topic.name} is left out, because its queue had been deleted"
+                f"topic {saved_topic.topic.name} is left out, because its queue had been deleted"
             )
             continue
-        found = existing.get(name := choice.new_name or saved.topic.name)
+        existing_topic = existing_topics.get(name := options.new_name or saved_topic.topic.name)
         # A copy under another name must not be continued with the records of another topic.
-        own_id = (
-            str((manifest.cut_id + saved.topic.topic_id) % 2**53 + 1)
-            if choice.new_name
+        topic_restore_id = (
+            str((manifest.cut_id + saved_topic.topic.topic_id) % 2**53 + 1)
+            if options.new_name
             else restore_id
         )
-        if found is not None and found.settings.get(RESTORE_ID) != own_id:
-            in_the_way.append(name)
-        elif found is not None and RESTORE_IN_PROGRESS not in found.settings:
-            finished.append(name)
+        if (
+            existing_topic is not None
+            and existing_topic.settings.get(RESTORE_ID) != topic_restore_id
+        ):
+            conflicting_names.append(name)
+        elif existing_topic is not None and RESTORE_IN_PROGRESS not in existing_topic.settings:
+            finished_names.append(name)
         else:
-            settings = _restored_settings(saved, choice) | {
-                RESTORE_ID: own_id,
+            settings = _restored_settings(saved_topic, options) | {
+                RESTORE_ID: topic_restore_id,
                 RESTORE_IN_PROGRESS: "true",
             }
-            factor = choice.replication_factor or saved.topic.replication_factor
+            replication_factor = options.replication_factor or saved_topic.topic.replication_factor
             plan.topics.append(
                 PlannedTopic(
-                    saved, name, settings, factor, found.topic_id if found else 0, choice.settings
+                    saved_topic,
+                    name,
+                    settings,
+                    replication_factor,
+                    existing_topic.topic_id if existing_topic else 0,
+                    options.settings,
                 )
             )
-    if taken := in_the_way + ([] if plan.is_resumed else finished):
+    if taken_names := conflicting_names + ([] if plan.is_resumed else finished_names):
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
-        if all(is_stored_queue_topic(existing[name]) for name in taken):
+        if all(is_stored_queue_topic(existing_topics[name]) for name in taken_names):
             advice = "stop the applications that declare its queue and delete that queue, or leave the topic out with --exclude"
-        if any(RESTORE_IN_PROGRESS in existing[name].settings for name in taken):
+        if any(RESTORE_IN_PROGRESS in existing_topics[name].settings for name in taken_names):
             advice = "an interrupted restore of another backup has left it, so name that one with --backup, or delete it"
         raise _restore_refused_error(
-            f"the cluster already has the topic {join_first_few(taken)}", advice
+            f"the cluster already has the topic {join_first_few(taken_names)}", advice
         )
-    if not choice.keep_retention and "retention.ms" not in choice.settings:
+    if not options.keep_retention and "retention.ms" not in options.settings:
         _lift_retention_if_backup_is_old(plan, target.taken_at_ms - manifest.taken_at_ms)
 
 
-def _restored_settings(saved: SavedTopic, choice: RestoreOptions) -> dict[str, str]:
+def _restored_settings(saved_topic: SavedTopic, options: RestoreOptions) -> dict[str, str]:
     """Return a topic's saved settings with the user's overrides applied.
 
     If a Kafka client had declared its own value for an overridden setting, that saved declaration is
     dropped, because it would undo the override.
     """
-    kept = {
+    saved_settings = {
         key: text
-        for key, text in saved.topic.settings.items()
-        if key.removeprefix(DECLARED_KEY_PREFIX) not in choice.settings
+        for key, text in saved_topic.topic.settings.items()
+        if key.removeprefix(DECLARED_KEY_PREFIX) not in options.settings
     }
-    name = saved.topic.name
-    chosen = choice.settings
-    return without_inferable_purpose(name, {**kept, **chosen})
+    name = saved_topic.topic.name
+    overrides = options.settings
+    return without_inferable_purpose(name, {**saved_settings, **overrides})
 
 
 def _choose_topics(
-    manifest: Manifest, choice: RestoreOptions, unused: set[str]
+    manifest: Manifest, options: RestoreOptions, unused_queue_topics: set[str]
 ) -> list[SavedTopic]:
     topics = [
-        each for each in manifest.topics if each.topic.name != internal_topics.MAILBOXES_TOPIC
+        saved_topic
+        for saved_topic in manifest.topics
+        if saved_topic.topic.name != internal_topics.MAILBOXES_TOPIC
     ]
-    names = [each.topic.name for each in topics]
-    for pattern in (*choice.topics, *choice.excluded):
-        if not any(fnmatchcase(name, pattern) for name in (*names, *unused)):
+    names = [saved_topic.topic.name for saved_topic in topics]
+    for pattern in (*options.topics, *options.excluded):
+        if not any(fnmatchcase(name, pattern) for name in (*names, *unused_queue_topics)):
             advice = f"it has {join_first_few(names) or 'no topics'}, and --backup chooses an earlier backup"
             raise _restore_refused_error(
                 f"backup {manifest.number} has no topic {pattern!r}", advice
             )
-    chosen = [each for each in topics if choice.includes_topic(each.topic.name)]
-    if choice.new_name and len(chosen) != 1:
+    chosen_topics = [
+        saved_topic for saved_topic in topics if options.includes_topic(saved_topic.topic.name)
+    ]
+    if options.new_name and len(chosen_topics) != 1:
         raise _restore_refused_error(
-            f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic"
+            f"--as renames one topic, and {len(chosen_topics)} were chosen", "give one --topic"
         )
-    return chosen
+    return chosen_topics
 
 
 def _lift_retention_if_backup_is_old(plan: RestorePlan, age_ms: int) -> None:
@@ -247,65 +265,74 @@ def _lift_retention_if_backup_is_old(plan: RestorePlan, age_ms: int) -> None:
             )
 
 
-def _plan_groups(plan: RestorePlan, saved: State, present: State) -> None:
-    ids = {each.saved.topic.topic_id for each in plan.topics}
-    for group in saved.groups:
-        if offsets := [each for each in group.offsets if each.topic_id in ids]:
+def _plan_groups(plan: RestorePlan, saved_state: State, cluster_state: State) -> None:
+    topic_ids = {topic.saved.topic.topic_id for topic in plan.topics}
+    for group in saved_state.groups:
+        if offsets := [offset for offset in group.offsets if offset.topic_id in topic_ids]:
             plan.state.groups.add(name=group.name, creator=group.creator, offsets=offsets)
-    active = {each.name for each in present.groups if each.has_members}
-    if busy := sorted(active.intersection(each.name for each in plan.state.groups)):
-        why = f"the consumer group {join_first_few(busy)} has members, which would overwrite the restored offsets"
-        raise _restore_refused_error(why, "stop its consumers, or add --without groups")
+    active_groups = {group.name for group in cluster_state.groups if group.has_members}
+    if conflicting_groups := sorted(
+        active_groups.intersection(group.name for group in plan.state.groups)
+    ):
+        reason = f"the consumer group {join_first_few(conflicting_groups)} has members, which would overwrite the restored offsets"
+        raise _restore_refused_error(reason, "stop its consumers, or add --without groups")
 
 
 def _plan_queues(
-    plan: RestorePlan, saved: Sequence[QueueChange], present: State, leftovers: set[str]
+    plan: RestorePlan,
+    saved_queues: Sequence[QueueChange],
+    cluster_state: State,
+    leftover_topics: set[str],
 ) -> None:
-    restored = {each.name for each in plan.topics}
-    absent = {
-        each.topic.name
-        for each in plan.manifest.topics
-        if each.topic.topic_id not in plan.existing_topic_ids
-    } - restored
-    in_backup = {each.topic.name for each in plan.manifest.topics} - leftovers
-    existing = {each.head.name: each.head.queue_id for each in present.queues}
-    for queue in saved:
+    restored_topics = {topic.name for topic in plan.topics}
+    absent_topics = {
+        saved_topic.topic.name
+        for saved_topic in plan.manifest.topics
+        if saved_topic.topic.topic_id not in plan.existing_topic_ids
+    } - restored_topics
+    backup_topics = {
+        saved_topic.topic.name for saved_topic in plan.manifest.topics
+    } - leftover_topics
+    existing_queue_ids = {queue.head.name: queue.head.queue_id for queue in cluster_state.queues}
+    for queue in saved_queues:
         name = queue.head.name
-        reads = bound_topics(queue.definition)
+        source_topics = bound_topics(queue.definition)
         queue_id = queue.head.queue_id ^ plan.manifest.cut_id  # Old receipts must not be accepted.
-        is_stored = plan.is_resumed and existing.get(name) == queue_id
+        is_stored = plan.is_resumed and existing_queue_ids.get(name) == queue_id
         # A queue whose topics were excluded or deleted comes back only with the whole cluster.
-        is_wanted = not restored.isdisjoint(reads) or (
-            restored == in_backup and name not in existing
+        is_wanted = not restored_topics.isdisjoint(source_topics) or (
+            restored_topics == backup_topics and name not in existing_queue_ids
         )
         if is_stored or not is_wanted:
             continue
-        if name in existing:
+        if name in existing_queue_ids:
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
             if f".{FORWARDER_PREFIX}" in name:
                 advice = "it feeds an exchange from the topic, so remove that binding first"
             raise _restore_refused_error(f"the cluster already has the queue {name}", advice)
-        if lacking := sorted(absent.intersection(referenced_topics(queue.definition))):
-            why = f"the queue {name} also needs the topic {join_first_few(lacking)}"
-            raise _restore_refused_error(why, "restore that too, or add --without queues")
+        if missing_topics := sorted(
+            absent_topics.intersection(referenced_topics(queue.definition))
+        ):
+            reason = f"the queue {name} also needs the topic {join_first_few(missing_topics)}"
+            raise _restore_refused_error(reason, "restore that too, or add --without queues")
         plan.state.queues.append(queue)
         plan.state.queues[-1].head.queue_id = queue_id
 
 
 def _plan_messaging(
-    plan: RestorePlan, catalog: SavedMessagingCatalog, present: State, choice: RestoreOptions
+    plan: RestorePlan, catalog: SavedMessagingCatalog, cluster_state: State, options: RestoreOptions
 ) -> None:
-    restored = {each.name for each in plan.topics} | set(
-        filter(choice.includes_topic, catalog.topics_of_unused_queues)
+    restored_topics = {topic.name for topic in plan.topics} | set(
+        filter(options.includes_topic, catalog.topics_of_unused_queues)
     )
     try:
         plan.state.messaging.extend(
-            catalog.entries_to_declare(restored, present, is_whole=not choice.topics)
+            catalog.entries_to_declare(restored_topics, cluster_state, is_whole=not options.topics)
         )
     except StreamlogError as error:
-        why = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
+        reason = f"the saved exchanges and queues do not fit those of the cluster ({error.message})"
         raise _restore_refused_error(
-            why, "delete what is in the way, or add --without messaging"
+            reason, "delete what is in the way, or add --without messaging"
         ) from None
 
 
@@ -313,112 +340,140 @@ def _check_queue_owners_exist(plan: RestorePlan, users: set[str]) -> None:
     """Raise CommandFailed if a restored queue would be deleted because its owner does not exist."""
     entries = map(decode_entry, plan.state.messaging)
     owners = {
-        each.owner
-        for each in entries
-        if isinstance(each, CatalogQueue) and each.is_deleted_with_owner
+        entry.owner
+        for entry in entries
+        if isinstance(entry, CatalogQueue) and entry.is_deleted_with_owner
     }
-    if unknown := sorted(each for each in owners - users if not each.startswith(OIDC_PREFIX)):
-        why = f"the cluster lacks the user {join_first_few(unknown)}, who has subscriptions or delayed messages"
-        raise _restore_refused_error(why, "create or restore the user, or add --without messaging")
+    if unknown_owners := sorted(
+        owner for owner in owners - users if not owner.startswith(OIDC_PREFIX)
+    ):
+        reason = f"the cluster lacks the user {join_first_few(unknown_owners)}, who has subscriptions or delayed messages"
+        raise _restore_refused_error(
+            reason, "create or restore the user, or add --without messaging"
+        )
 
 
-def _plan_mqtt_state(plan: RestorePlan, saved: State, present: State, users: set[str]) -> None:
+def _plan_mqtt_state(
+    plan: RestorePlan, saved_state: State, cluster_state: State, users: set[str]
+) -> None:
     """Add the MQTT sessions and retained messages that the cluster lacks."""
 
-    def key_of(piece: SavedPiece) -> tuple[str, ...]:
-        if piece.HasField("session"):
-            return piece.session.vhost, piece.session.user, piece.session.client_id
-        return piece.retained.vhost, piece.retained.key
+    def key_of(hub_entry: SavedPiece) -> tuple[str, ...]:
+        if hub_entry.HasField("session"):
+            return hub_entry.session.vhost, hub_entry.session.user, hub_entry.session.client_id
+        return hub_entry.retained.vhost, hub_entry.retained.key
 
     # A restored session is sent again, as an interruption may have cost its shared subscriptions.
-    existing = {
-        key_of(e)
-        for e in merge_hub_backups(present.hub)
-        if e.session.guest_key != RESTORED_GUEST_KEY
+    existing_keys = {
+        key_of(hub_entry)
+        for hub_entry in merge_hub_backups(cluster_state.hub)
+        if hub_entry.session.guest_key != RESTORED_GUEST_KEY
     }
-    unknown = set[str]()
-    for piece in merge_hub_backups(saved.hub):
-        if (user := piece.session.user) not in users and not user.startswith(OIDC_PREFIX):
-            unknown.add(user)
-        elif piece.HasField("chunk") or key_of(piece) not in existing:
-            plan.state.hub.append(piece)
-        elif piece.copies:  # The hub knows which of these an interrupted restore has left out.
-            plan.state.hub.add(message=piece.message, number=piece.number, copies=piece.copies)
-    if any(each.HasField("session") for each in plan.state.hub):
+    unknown_users = set[str]()
+    for hub_entry in merge_hub_backups(saved_state.hub):
+        if (user := hub_entry.session.user) not in users and not user.startswith(OIDC_PREFIX):
+            unknown_users.add(user)
+        elif hub_entry.HasField("chunk") or key_of(hub_entry) not in existing_keys:
+            plan.state.hub.append(hub_entry)
+        elif hub_entry.copies:  # The hub knows which of these an interrupted restore has left out.
+            plan.state.hub.add(
+                message=hub_entry.message, number=hub_entry.number, copies=hub_entry.copies
+            )
+    if any(hub_entry.HasField("session") for hub_entry in plan.state.hub):
         plan.notes.append(
             "an MQTT client resumes its session only as the same user, or again without a login, so"
             " this cluster must be secured in the same way as the saved one"
         )
-    backlogs = Counter[tuple[str, ...]]()
-    for piece in plan.state.hub:
-        for copy in piece.copies:
-            backlogs[tuple(copy.mailbox)] += piece.chunk.size_bytes + len(piece.message.record)
-    if backlogs:
+    bytes_by_mailbox = Counter[tuple[str, ...]]()
+    for hub_entry in plan.state.hub:
+        for copy in hub_entry.copies:
+            bytes_by_mailbox[tuple(copy.mailbox)] += hub_entry.chunk.size_bytes + len(
+                hub_entry.message.record
+            )
+    if bytes_by_mailbox:
         plan.notes.append(
-            f"the largest MQTT backlog has {max(backlogs.values()):,} bytes, and the restore stops"
+            f"the largest MQTT backlog has {max(bytes_by_mailbox.values()):,} bytes, and the restore stops"
             " if that exceeds mqtt.backlog.max.bytes of this cluster, which is 4 GiB by default"
         )
-    if unknown:
+    if unknown_users:
         plan.notes.append(
-            f"the MQTT sessions of {join_first_few(sorted(unknown))} are left out, because the cluster has"
+            f"the MQTT sessions of {join_first_few(sorted(unknown_users))} are left out, because the cluster has"
             " no such user"
         )
 
 
-def _plan_schemas(plan: RestorePlan, saved: State, present: State, *, restores: bool) -> None:
+def _plan_schemas(
+    plan: RestorePlan, saved_state: State, cluster_state: State, *, restores: bool
+) -> None:
     """Add the backup's schemas to the plan or, without `restores`, check that the cluster has them.
 
     Records refer to schemas by id, and are not inspected. A topic is assumed to need the schemas of its
     subjects TOPIC-key and TOPIC-value.
     """
     registry = RegistryMachine().restore(
-        b"".join(each.SerializeToString() for each in present.schemas)
+        b"".join(snapshot.SerializeToString() for snapshot in cluster_state.schemas)
     )
     subjects = {
-        f"{each.saved.topic.name}-{part}" for each in plan.topics for part in ("key", "value")
+        f"{topic.saved.topic.name}-{suffix}" for topic in plan.topics for suffix in ("key", "value")
     }
-    versions = (each.version for piece in saved.schemas for each in piece.versions)
-    used = {each.schema_id: each.subject for each in versions if each.subject in subjects}
-    schemas = (each for piece in saved.schemas for each in piece.schemas)
-    needed = RegistrySnapshot(schemas=[each for each in schemas if each.schema_id in used])
-    for piece in saved.schemas if restores else [needed]:
-        if conflict := describe_restore_conflict(piece, registry):
+    versions = (
+        version_entry.version
+        for snapshot in saved_state.schemas
+        for version_entry in snapshot.versions
+    )
+    subjects_by_schema_id = {
+        version.schema_id: version.subject for version in versions if version.subject in subjects
+    }
+    schemas = (schema for snapshot in saved_state.schemas for schema in snapshot.schemas)
+    needed_snapshot = RegistrySnapshot(
+        schemas=[schema for schema in schemas if schema.schema_id in subjects_by_schema_id]
+    )
+    for snapshot in saved_state.schemas if restores else [needed_snapshot]:
+        if conflict := describe_restore_conflict(snapshot, registry):
             advice = (
                 "restore into a new cluster, or add --without schemas if you accept that readers may"
                 " decode the restored records with the wrong schema"
             )
             raise _restore_refused_error(conflict, advice)
     if restores:
-        plan.state.schemas.extend(saved.schemas)
-    elif lacking := sorted({name for id_, name in used.items() if not registry.schemas.get(id_)}):
-        why = f"the registry lacks the schemas of {join_first_few(lacking)}, which readers need"
+        plan.state.schemas.extend(saved_state.schemas)
+    elif missing_subjects := sorted(
+        {
+            subject
+            for schema_id, subject in subjects_by_schema_id.items()
+            if not registry.schemas.get(schema_id)
+        }
+    ):
+        reason = f"the registry lacks the schemas of {join_first_few(missing_subjects)}, which readers need"
         raise _restore_refused_error(
-            why, "add --with schemas, or --without schemas to restore only the records"
+            reason, "add --with schemas, or --without schemas to restore only the records"
         )
 
 
-def _plan_access(plan: RestorePlan, saved: State, present: State) -> None:
+def _plan_access(plan: RestorePlan, saved_state: State, cluster_state: State) -> None:
     """Add the backed-up users, ACLs and quotas that the cluster lacks to the plan.
 
     Deny ACLs come before allow ACLs, so that an interrupted restore does not grant too much.
     """
-    existing = {each.key: each for each in entries_from_proto(present.access)}
-    missing = []
-    differing = []
-    for message, entry in zip(saved.access, entries_from_proto(saved.access), strict=True):
-        if entry.key not in existing:
-            missing.append(message)
-        elif message.HasField("user") and existing[entry.key] != entry:
-            differing.append(message.user.name)
-    missing.sort(
-        key=lambda each: (not each.HasField("user"), not each.acl.deny, each.HasField("acl"))
+    existing_entries = {entry.key: entry for entry in entries_from_proto(cluster_state.access)}
+    missing_entries = []
+    differing_users = []
+    for message, entry in zip(
+        saved_state.access, entries_from_proto(saved_state.access), strict=True
+    ):
+        if entry.key not in existing_entries:
+            missing_entries.append(message)
+        elif message.HasField("user") and existing_entries[entry.key] != entry:
+            differing_users.append(message.user.name)
+    missing_entries.sort(
+        key=lambda entry: (not entry.HasField("user"), not entry.acl.deny, entry.HasField("acl"))
     )
-    plan.state.access.extend(missing)
-    if differing:
+    plan.state.access.extend(missing_entries)
+    if differing_users:
         plan.notes.append(
-            f"the user {join_first_few(differing)} exists already, and keeps its present password"
+            f"the user {join_first_few(differing_users)} exists already, and keeps its present password"
         )
 
 
-def _restore_refused_error(why: str, advice: str) -> CommandFailed:
-    return CommandFailed(f"nothing was restored, because {why}; {advice}")
+def _restore_refused_error(reason: str, advice: str) -> CommandFailed:
+    return CommandFailed(f"nothing was restored, because {reason}; {advice}")

@@ -50,10 +50,10 @@ async def hold_queues(calls: BackupClient) -> AsyncIterator[QueueHold]:
             await asyncio.sleep(HOLD_TIMEOUT_S / 4)
             await send(release=not hold.is_needed)
 
-    renewing = asyncio.create_task(renew())
+    renewal_task = asyncio.create_task(renew())
     try:
         yield hold
     finally:
-        renewing.cancel()
-        await asyncio.gather(renewing, return_exceptions=True)
+        renewal_task.cancel()
+        await asyncio.gather(renewal_task, return_exceptions=True)
     await send(release=True)

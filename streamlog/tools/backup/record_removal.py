@@ -20,26 +20,28 @@ Erasures = Sequence[tuple[Offset, Erasure]]
 
 
 def erasures_for(
-    recorded: Iterable[state_pb2.Erasure],
+    recorded_erasures: Iterable[state_pb2.Erasure],
     manifest: Manifest,
     topic: state_pb2.Topic,
     partition: int,
 ) -> Erasures:
     """Return the key erasures to apply to a backed-up partition, each with its end offset.
 
-    `recorded` has the erasures of all topics that had the topic's name in the backup, or its new name. An
+    `recorded_erasures` has the erasures of all topics that had the topic's name in the backup, or its new name. An
     erasure from a different topic of that name applies too if it was ordered after the backup, since that
     topic may be a restored copy.
     """
-    found = []
-    for each in recorded:
-        if partition in each.before_offsets:
-            if (each.cluster_id, each.topic_id) == (manifest.cluster_id, topic.topic_id):
-                below = each.before_offsets[partition]
+    applicable_erasures = []
+    for erasure in recorded_erasures:
+        if partition in erasure.before_offsets:
+            if (erasure.cluster_id, erasure.topic_id) == (manifest.cluster_id, topic.topic_id):
+                end_offset = erasure.before_offsets[partition]
             else:
-                below = OFFSET_MAX if each.ordered_at_ms >= manifest.taken_at_ms else 0
-            found.append((Offset(below), Erasure(each.salt, frozenset(each.digests))))
-    return found
+                end_offset = OFFSET_MAX if erasure.ordered_at_ms >= manifest.taken_at_ms else 0
+            applicable_erasures.append(
+                (Offset(end_offset), Erasure(erasure.salt, frozenset(erasure.digests)))
+            )
+    return applicable_erasures
 
 
 def remove_records(
@@ -51,25 +53,35 @@ def remove_records(
     is the end offset of `frames`.
     """
     digests: dict[tuple[int, bytes], set[bytes]] = {}
-    for below, erasure in erasures:
-        if below > start:
-            digests.setdefault((min(below, end), erasure.salt), set()).update(erasure.digests)
-    joined = (
-        (Offset(below), Erasure(salt, frozenset(each))) for (below, salt), each in digests.items()
+    for erasure_end_offset, erasure in erasures:
+        if erasure_end_offset > start:
+            digests.setdefault((min(erasure_end_offset, end), erasure.salt), set()).update(
+                erasure.digests
+            )
+    merged_erasures = (
+        (Offset(erasure_end_offset), Erasure(salt, frozenset(key_digests)))
+        for (erasure_end_offset, salt), key_digests in digests.items()
     )
-    rules = Rules(Offset(start), erasures=tuple(joined))
-    first = read_header(frames)
-    if first.base_offset == start and (
+    rules = Rules(Offset(start), erasures=tuple(merged_erasures))
+    first_header = read_header(frames)
+    if first_header.base_offset == start and (
         not digests
-        or all(rules.end_if_all_kept(each) for each in _split_for_cleaner(frames, start))
+        or all(
+            rules.end_if_all_kept(frame_group) for frame_group in _split_for_cleaner(frames, start)
+        )
     ):
         return frames, 0
     identity = SegmentIdentity(
-        cluster_id=0, topic_id=first.topic_id, partition=first.partition, group_id=GroupId(0)
+        cluster_id=0,
+        topic_id=first_header.topic_id,
+        partition=first_header.partition,
+        group_id=GroupId(0),
     )
     rewriter = Rewriter(rules, identity, Offset(start), 0)
-    kept = b"".join(map(rewriter.feed, _split_for_cleaner(frames, start))) + rewriter.finish()
-    return kept, rewriter.removed_record_count
+    remaining_frames = (
+        b"".join(map(rewriter.feed, _split_for_cleaner(frames, start))) + rewriter.finish()
+    )
+    return remaining_frames, rewriter.removed_record_count
 
 
 def _split_for_cleaner(frames: bytes, start: int) -> Iterator[bytes]:
@@ -77,12 +89,12 @@ def _split_for_cleaner(frames: bytes, start: int) -> Iterator[bytes]:
 
     The log cleaner's functions take that much in one call.
     """
-    cuts = []
+    split_positions = []
     size_bytes = BYTES_PER_CALL
-    for at, header in iterate_frames(frames):
+    for byte_position, header in iterate_frames(frames):
         if header.end_offset > start:
             if size_bytes >= BYTES_PER_CALL:
-                cuts.append(at)
+                split_positions.append(byte_position)
                 size_bytes = 0
             size_bytes += header.uncompressed_bytes
-    return (frames[begin:end] for begin, end in pairwise([*cuts, len(frames)]))
+    return (frames[begin:end] for begin, end in pairwise([*split_positions, len(frames)]))

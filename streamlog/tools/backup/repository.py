@@ -56,9 +56,9 @@ def object_name(part: Part) -> str:
 
 def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
     """Yield each byte range of stored data that a manifest lists, with a description for errors."""
-    for saved in manifest.topics:
-        for number, partition in enumerate(saved.partitions):
-            description = f"records of partition {number} of topic {saved.topic.name}"
+    for saved_topic in manifest.topics:
+        for partition_id, partition in enumerate(saved_topic.partitions):
+            description = f"records of partition {partition_id} of topic {saved_topic.topic.name}"
             yield from ((chunk.part, description) for chunk in partition.chunks)
     for source in sorted(manifest.states):
         yield from ((part, f"the state of {source}") for part in manifest.states[source].pages)
@@ -89,8 +89,8 @@ class BackupRepository:
     async def backup_numbers(self) -> list[int]:
         """Return the numbers of all backups, in ascending order."""
         names = (
-            each.name.removeprefix(f"{MANIFESTS}/")
-            for each in await self.store.list_objects(MANIFESTS)
+            manifest_object.name.removeprefix(f"{MANIFESTS}/")
+            for manifest_object in await self.store.list_objects(MANIFESTS)
         )
         return [int(name) for name in names if re.fullmatch("[0-9]{12}", name)]
 
@@ -119,8 +119,8 @@ class BackupRepository:
     async def read_partial_manifest(self, number: int) -> Manifest | None:
         """Return the partial manifest that an interrupted run saved for this backup number, if any."""
         with suppress(ObjectMissing, BackupDamaged):
-            if (found := await self._load_manifest(UNFINISHED)).number == number:
-                return found
+            if (manifest := await self._load_manifest(UNFINISHED)).number == number:
+                return manifest
         return None
 
     async def save_partial_manifest(self, manifest: Manifest) -> None:
@@ -222,9 +222,9 @@ class BackupDataWriter:
             await self.flush()
         return part
 
-    async def add_state(self, serialized: bytes) -> Part:
+    async def add_state(self, serialized_state: bytes) -> Part:
         """Compress and store a page of serialized cluster state, and return its location."""
-        return await self.add(zstandard.compress(serialized, 1))
+        return await self.add(zstandard.compress(serialized_state, 1))
 
     async def flush(self) -> None:
         """Upload the buffered small pieces, so that everything that was added so far is in the store."""

@@ -67,7 +67,12 @@ class Restorer:
         """The number of records that were left out so far, because their keys have been erased."""
 
     async def prepare(
-        self, manifest: Manifest, choice: RestoreOptions, *, verify: bool = True, erase: bool = True
+        self,
+        manifest: Manifest,
+        options: RestoreOptions,
+        *,
+        verify: bool = True,
+        erase: bool = True,
     ) -> RestorePlan:
         """Plan the restore, and check that the cluster accepts it and that the backup is intact.
 
@@ -75,30 +80,30 @@ class Restorer:
         records whose keys were erased after the backup are restored too.
         """
         repository = self._repository
-        saved = State()
+        saved_state = State()
         target = await self._calls.take_cut(["*"], {})
-        wanted = [SOURCES_BY_KIND[kind] for kind in choice.kinds]
-        if "messaging" in choice.kinds:
-            wanted.append(SESSIONS_TOPIC)
-        if not choice.ignores_schemas:
-            wanted.append(SOURCES_BY_KIND["schemas"])
+        sources_to_load = [SOURCES_BY_KIND[kind] for kind in options.kinds]
+        if "messaging" in options.kinds:
+            sources_to_load.append(SESSIONS_TOPIC)
+        if not options.ignores_schemas:
+            sources_to_load.append(SOURCES_BY_KIND["schemas"])
         for source, state in sorted(manifest.states.items()):
-            if source.partition("/")[0] in wanted:
-                saved.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
-        plan = plan_restore(manifest, saved, target, choice)
+            if source.partition("/")[0] in sources_to_load:
+                saved_state.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
+        plan = plan_restore(manifest, saved_state, target, options)
         if feature := newest_feature_used(plan.state):
             await self._check_cluster_version(feature)
         for topic in plan.topics:
             await self._create_topic(topic, validate_only=True)
         await self._add_access_entries(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
         if erase:
-            await self._load_erasures(plan, target, choice)
-        needed = Manifest(topics=[each.saved for each in plan.topics])
-        needed.topics.extend(needed_mailbox_topics(manifest, plan.state))
+            await self._load_erasures(plan, target, options)
+        manifest_to_check = Manifest(topics=[topic.saved for topic in plan.topics])
+        manifest_to_check.topics.extend(needed_mailbox_topics(manifest, plan.state))
         check = (
             partial(find_damaged_objects, tally=self._progress) if verify else find_missing_objects
         )
-        for problem in await check(repository, needed):
+        for problem in await check(repository, manifest_to_check):
             raise problem
         return plan
 
@@ -107,36 +112,43 @@ class Restorer:
             admin.DescribeClusterRequest(), admin.DescribeClusterResponse
         )
         if cluster.cluster_version < feature.version:
-            why = version_needed_message(feature.name, feature.version, cluster.cluster_version)
+            reason = version_needed_message(feature.name, feature.version, cluster.cluster_version)
             raise CommandFailed(
-                f"nothing was restored, because {why}, or add --without {feature.kind}"
+                f"nothing was restored, because {reason}, or add --without {feature.kind}"
             )
 
-    async def _load_erasures(self, plan: RestorePlan, target: Cut, choice: RestoreOptions) -> None:
+    async def _load_erasures(self, plan: RestorePlan, target: Cut, options: RestoreOptions) -> None:
         """Load the key erasures of the newest backup and of the cluster, for `run` to apply."""
-        numbers = await self._repository.backup_numbers()
-        newest = await self._repository.newest_intact_manifest(numbers) or plan.manifest
-        if newest.number < numbers[-1] or plan.manifest.number < newest.erasures_known_since:
+        backup_numbers = await self._repository.backup_numbers()
+        newest_manifest = (
+            await self._repository.newest_intact_manifest(backup_numbers) or plan.manifest
+        )
+        if (
+            newest_manifest.number < backup_numbers[-1]
+            or plan.manifest.number < newest_manifest.erasures_known_since
+        ):
             plan.notes.append(
                 "some erasures since this backup may not be known, so repeat them all"
             )
         try:
-            state = await self._repository.state(newest.erasures, "a list of erasures")
+            state = await self._repository.state(newest_manifest.erasures, "a list of erasures")
         except BackupDamaged as error:
             raise BackupDamaged(f"{error}, which --without erasures does not need") from None
-        present = target.state(f"{ERASURES_TOPIC}/0").erasures
-        for each in (*state.erasures, *present):
-            each.ClearField("number")
-            self._erasures_by_topic.setdefault(each.topic, []).append(each)
+        cluster_erasures = target.state(f"{ERASURES_TOPIC}/0").erasures
+        for erasure in (*state.erasures, *cluster_erasures):
+            erasure.ClearField("number")
+            self._erasures_by_topic.setdefault(erasure.topic, []).append(erasure)
         # The cluster keeps them, in case an older backup from another location is restored later.
-        known = {each.SerializeToString(deterministic=True) for each in present}
-        names = {each.saved.topic.name for each in plan.topics}
+        serialized_erasures = {
+            erasure.SerializeToString(deterministic=True) for erasure in cluster_erasures
+        }
+        topic_names = {topic.saved.topic.name for topic in plan.topics}
         plan.state.erasures.extend(
-            each
-            for each in state.erasures
-            if (each.topic in names or not choice.topics)
-            and each.cluster_id != target.cluster_id
-            and each.SerializeToString(deterministic=True) not in known
+            erasure
+            for erasure in state.erasures
+            if (erasure.topic in topic_names or not options.topics)
+            and erasure.cluster_id != target.cluster_id
+            and erasure.SerializeToString(deterministic=True) not in serialized_erasures
         )
 
     async def run(self, plan: RestorePlan) -> None:
@@ -144,19 +156,21 @@ class Restorer:
         self._progress.begin_phase("creating topics")
         # ACLs must protect the records from the start, and quotas must not slow the restore down.
         await self._add_access_entries(
-            [each for each in plan.state.access if not each.HasField("quota")]
+            [entry for entry in plan.state.access if not entry.HasField("quota")]
         )
         for topic in plan.topics:
             await self._create_topic(topic)
         partitions = [
-            (topic, number)
+            (topic, partition_id)
             for topic in plan.topics
-            for number in range(len(topic.saved.partitions))
+            for partition_id in range(len(topic.saved.partitions))
         ]
         chunks = (
-            each for topic, number in partitions for each in topic.saved.partitions[number].chunks
+            chunk
+            for topic, partition_id in partitions
+            for chunk in topic.saved.partitions[partition_id].chunks
         )
-        self._progress.begin_phase("restoring", sum(each.part.length for each in chunks))
+        self._progress.begin_phase("restoring", sum(chunk.part.length for chunk in chunks))
         await map_concurrently(
             range(len(partitions)),
             lambda index: self._restore_partition_records(plan, *partitions[index]),
@@ -164,24 +178,31 @@ class Restorer:
         )
 
         self._progress.begin_phase("restoring offsets, queues and schemas")
-        ids = plan.existing_topic_ids | {
-            each.saved.topic.topic_id: each.topic_id for each in plan.topics
+        new_topic_ids = plan.existing_topic_ids | {
+            topic.saved.topic.topic_id: topic.topic_id for topic in plan.topics
         }
-        pieces = (
-            each.SerializeToString(deterministic=True)
-            for each in state_with_new_topic_ids(plan.state, ids)
+        serialized_states = (
+            state.SerializeToString(deterministic=True)
+            for state in state_with_new_topic_ids(plan.state, new_topic_ids)
         )
-        await self._restore_state(pieces)
+        await self._restore_state(serialized_states)
         async with load_saved_backlogs(
             self._repository, needed_mailbox_topics(plan.manifest, plan.state)
-        ) as log:
-            hub = (State(hub=[log.fill_in_backlog_messages(each)]) for each in plan.state.hub)
-            await self._restore_state(each.SerializeToString(deterministic=True) for each in hub)
+        ) as backlogs:
+            hub_states = (
+                State(hub=[backlogs.fill_in_backlog_messages(hub_entry)])
+                for hub_entry in plan.state.hub
+            )
+            await self._restore_state(
+                state.SerializeToString(deterministic=True) for state in hub_states
+            )
         await self._add_access_entries(
-            [each for each in plan.state.access if each.HasField("quota")]
+            [entry for entry in plan.state.access if entry.HasField("quota")]
         )
         # Stored queues begin to work now, and may forward messages to the other topics.
-        for topic in sorted(plan.topics, key=lambda each: is_stored_queue_topic(each.saved.topic)):
+        for topic in sorted(
+            plan.topics, key=lambda topic: is_stored_queue_topic(topic.saved.topic)
+        ):
             # The backup may have become too old for the retention during an interruption.
             retention = {key: text for key, text in topic.settings.items() if key == "retention.ms"}
             request = admin.AlterTopicRequest(
@@ -189,18 +210,18 @@ class Restorer:
             )
             await self._calls.call_any_node(request, admin.AlterTopicResponse)
 
-    async def _restore_state(self, pieces: Iterable[bytes]) -> None:
-        for some in _split_into_requests(pieces, PIECES_MAX):
+    async def _restore_state(self, serialized_states: Iterable[bytes]) -> None:
+        for request_states in _split_into_requests(serialized_states, PIECES_MAX):
             await self._calls.call_any_node(
-                pb.RestoreStateRequest(state=b"".join(some)), pb.RestoreStateResponse
+                pb.RestoreStateRequest(state=b"".join(request_states)), pb.RestoreStateResponse
             )
 
     async def _add_access_entries(
         self, entries: Sequence[AccessEntry], *, validate_only: bool = False
     ) -> None:
-        for first in range(0, len(entries), ENTRIES_PER_CALL):
-            some = entries[first : first + ENTRIES_PER_CALL]
-            request = AlterAccessRequest(put=some, validate_only=validate_only)
+        for start_index in range(0, len(entries), ENTRIES_PER_CALL):
+            request_entries = entries[start_index : start_index + ENTRIES_PER_CALL]
+            request = AlterAccessRequest(put=request_entries, validate_only=validate_only)
             await self._calls.call_any_node(request, AlterAccessResponse, idempotent=validate_only)
 
     async def _create_topic(self, topic: PlannedTopic, *, validate_only: bool = False) -> None:
@@ -231,20 +252,24 @@ class Restorer:
             topic.topic_id = answer.topic.topic_id
 
     async def _restore_partition_records(
-        self, plan: RestorePlan, topic: PlannedTopic, number: int
+        self, plan: RestorePlan, topic: PlannedTopic, partition_id: int
     ) -> None:
         """Append the backed-up records that a partition does not have yet, at their original offsets.
 
         The offsets before the first backed-up record are filled with empty batches.
         """
-        saved = topic.saved.topic
-        bounds = saved.partitions[number]
-        chunks = topic.saved.partitions[number].chunks
-        names = dict.fromkeys((saved.name, topic.name))
-        recorded = [each for name in names for each in self._erasures_by_topic.get(name, ())]
-        erasures = erasures_for(recorded, plan.manifest, saved, number)
-        what = f"records of partition {number} of topic {saved.name}"
-        request = partial(pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=number)
+        saved_topic = topic.saved.topic
+        bounds = saved_topic.partitions[partition_id]
+        chunks = topic.saved.partitions[partition_id].chunks
+        topic_names = dict.fromkeys((saved_topic.name, topic.name))
+        recorded_erasures = [
+            erasure for name in topic_names for erasure in self._erasures_by_topic.get(name, ())
+        ]
+        erasures = erasures_for(recorded_erasures, plan.manifest, saved_topic, partition_id)
+        description = f"records of partition {partition_id} of topic {saved_topic.name}"
+        make_request = partial(
+            pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=partition_id
+        )
 
         async def send(message: pb.RestoreFramesRequest) -> int:
             return (
@@ -252,57 +277,62 @@ class Restorer:
             ).end
 
         async def append(frames: Iterable[bytes]) -> None:
-            for some in _split_into_requests(frames, FRAMES_MAX):
-                reached = await send(request(frames=b"".join(some)))
-                _, _, expected_end = read_size_and_offsets(some[-1], 0)
-                if reached != expected_end:
-                    where = f"partition {number} of topic {topic.name}"
+            for request_frames in _split_into_requests(frames, FRAMES_MAX):
+                actual_end = await send(make_request(frames=b"".join(request_frames)))
+                _, _, expected_end = read_size_and_offsets(request_frames[-1], 0)
+                if actual_end != expected_end:
+                    partition_label = f"partition {partition_id} of topic {topic.name}"
                     raise CommandFailed(
-                        f"{where} unexpectedly ends at offset {reached}; is another restore running?"
+                        f"{partition_label} unexpectedly ends at offset {actual_end}; is another restore running?"
                     )
 
-        end = await send(request())
-        first = chunks[0].base if chunks else bounds.start
+        end_offset = await send(make_request())
+        first_offset = chunks[0].base if chunks else bounds.start
         has_holes = (
-            bool(end and erasures) or sum(each.records for each in chunks) < bounds.end - first
+            bool(end_offset and erasures)
+            or sum(chunk.records for chunk in chunks) < bounds.end - first_offset
         )
         await append(
-            empty_batch_draft(min(BATCH_OFFSETS_MAX, first - base)).frame(base, 1)
-            for base in range(end, first, BATCH_OFFSETS_MAX)
+            empty_batch_draft(min(BATCH_OFFSETS_MAX, first_offset - base)).frame(base, 1)
+            for base in range(end_offset, first_offset, BATCH_OFFSETS_MAX)
         )
         for chunk in chunks:
-            if chunk.end > end:
-                frames = await self._repository.read(chunk.part, what)
-                sieve = partial(remove_records, frames, max(end, chunk.base), chunk.end, erasures)
-                frames, erased = await self._calls.environment.offload(sieve)
-                self.erased_records = self.erased_records + erased
-                has_holes = has_holes or erased > 0
+            if chunk.end > end_offset:
+                frames = await self._repository.read(chunk.part, description)
+                filter_frames = partial(
+                    remove_records, frames, max(end_offset, chunk.base), chunk.end, erasures
+                )
+                frames, erased_count = await self._calls.environment.offload(filter_frames)
+                self.erased_records = self.erased_records + erased_count
+                has_holes = has_holes or erased_count > 0
                 await append(_each_frame(frames))
             self._progress.add(chunk.part.length, chunk.records, chunk.part.length)
-        await send(request(finish=True, start=bounds.start, has_holes=has_holes))
+        await send(make_request(finish=True, start=bounds.start, has_holes=has_holes))
 
 
 def _each_frame(frames: bytes) -> Iterator[bytes]:
-    at = 0
-    while at < len(frames):
-        size_bytes, _, _ = read_size_and_offsets(frames, at)
-        yield frames[at : at + size_bytes]
-        at += size_bytes
+    byte_position = 0
+    while byte_position < len(frames):
+        size_bytes, _, _ = read_size_and_offsets(frames, byte_position)
+        yield frames[byte_position : byte_position + size_bytes]
+        byte_position += size_bytes
 
 
-def _split_into_requests(items: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:
+def _split_into_requests(payloads: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:
     """Group encoded items into lists of at most `count_max` items and REQUEST_BYTES, one per request.
 
     An item that is larger than REQUEST_BYTES gets a list of its own.
     """
-    some = list[bytes]()
+    request_payloads = list[bytes]()
     size_bytes = 0
-    for item in items:
-        if some and (len(some) == count_max or size_bytes + len(item) > REQUEST_BYTES):
-            yield some
-            some = []
+    for payload in payloads:
+        if request_payloads and (
+            len(request_payloads) == count_max or size_bytes + len(payload) > REQUEST_BYTES
+        ):
+            yield request_payloads
+            request_payloads = []
             size_bytes = 0
-        some.append(item)
-        size_bytes += len(item)
-    if some:
-        yield some
+        request_payloads.append(payload)
+        size_bytes += len(payload)
+    if request_payloads:
+        yield request_payloads

@@ -75,17 +75,17 @@ class BackupSaver:
 
     async def save(self, *, full: bool = False, interim: bool = False) -> SavedBackup:
         """Make a backup. With `full`, it shares no data with the earlier ones."""
-        last = self._last_manifest
+        last_manifest = self._last_manifest
         self._last_manifest = None
-        number, base = (
-            (last.number + 1, last)
-            if last and not full
+        backup_number, base = (
+            (last_manifest.number + 1, last_manifest)
+            if last_manifest and not full
             else await self._find_base_manifest(full=full)
         )
-        writer = BackupDataWriter(self._repository.store, number, self._calls.environment)
+        writer = BackupDataWriter(self._repository.store, backup_number, self._calls.environment)
         try:
             async with hold_queues(self._calls) as hold:
-                base = await self._copy_cluster(number, base, writer, hold)
+                base = await self._copy_cluster(backup_number, base, writer, hold)
             await writer.flush()
         except Exception:
             await (
@@ -107,22 +107,27 @@ class BackupSaver:
 
         If retention or compaction removes needed records meanwhile, continue with a newer snapshot.
         """
-        for done in range(ROUNDS_MAX):
+        for round_index in range(ROUNDS_MAX):
             self._progress.begin_phase("choosing a consistent moment")
-            known = {source: state.version for source, state in base.states.items()}
-            cut = await self._calls.take_cut(self._excluded_topic_patterns, known, hold.hold_id)
+            known_versions = {source: state.version for source, state in base.states.items()}
+            cut = await self._calls.take_cut(
+                self._excluded_topic_patterns, known_versions, hold.hold_id
+            )
             hold.has_begun = CATALOG_SOURCE in cut.versions
             base = await self._begin_manifest(cut, number, base, writer)
             hold.is_needed = any(
-                is_stored_queue_topic(e.topic) or e.topic.name == MAILBOXES_TOPIC
-                for e in base.topics
+                is_stored_queue_topic(saved_topic.topic)
+                or saved_topic.topic.name == MAILBOXES_TOPIC
+                for saved_topic in base.topics
             )
             if not (
-                overtaken := await self._copy_partitions(base, writer, is_exact=done < EXACT_ROUNDS)
+                overtaken_topics := await self._copy_partitions(
+                    base, writer, is_exact=round_index < EXACT_ROUNDS
+                )
             ):
                 return base
         raise CommandFailed(
-            f"retention or compaction removed records of topic {overtaken[0]} faster than they could"
+            f"retention or compaction removed records of topic {overtaken_topics[0]} faster than they could"
             f" be saved, {ROUNDS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
             " delete.retention.ms, or leave it out with --exclude"
         )
@@ -130,26 +135,28 @@ class BackupSaver:
     async def _find_base_manifest(self, *, full: bool) -> tuple[int, Manifest]:
         """Return the next backup's number, and the earlier manifest whose data it can reuse."""
         repository = self._repository
-        numbers = await self._repository.backup_numbers()
-        number = max(numbers, default=0) + 1
+        backup_numbers = await self._repository.backup_numbers()
+        backup_number = max(backup_numbers, default=0) + 1
         if full:
-            base = await repository.newest_intact_manifest(numbers) or Manifest()
-            base.ClearField("topics")
-            base.ClearField("states")
-            return number, base
+            base_manifest = await repository.newest_intact_manifest(backup_numbers) or Manifest()
+            base_manifest.ClearField("topics")
+            base_manifest.ClearField("states")
+            return backup_number, base_manifest
         if (
-            begun := await repository.read_partial_manifest(number)
-        ) and not await find_missing_objects(repository, begun):
+            partial_manifest := await repository.read_partial_manifest(backup_number)
+        ) and not await find_missing_objects(repository, partial_manifest):
             self._notify_user("continuing an interrupted backup")
-            return number, begun
+            return backup_number, partial_manifest
         try:
-            base = await repository.read_manifest(number - 1) if numbers else Manifest()
-            for problem in await find_missing_objects(repository, base):
+            base_manifest = (
+                await repository.read_manifest(backup_number - 1) if backup_numbers else Manifest()
+            )
+            for problem in await find_missing_objects(repository, base_manifest):
                 raise problem
         except BackupDamaged as error:
             advice = "a new backup would depend on it, so make one with --full"
             raise BackupDamaged(f"{error}; {advice}") from None
-        return number, base
+        return backup_number, base_manifest
 
     async def _begin_manifest(
         self, cut: Cut, number: int, base: Manifest, writer: BackupDataWriter
@@ -174,20 +181,24 @@ class BackupSaver:
             for page in () if source in ("topics", _ERASURES_SOURCE) else cut.pages.get(source, ()):
                 state.pages.extend([await writer.add_state(page)] if page else [])
             manifest.states[source].CopyFrom(state)
-        before = {each.topic.topic_id: each for each in base.topics}
+        previous_topics_by_id = {
+            saved_topic.topic.topic_id: saved_topic for saved_topic in base.topics
+        }
         if _ERASURES_SOURCE in cut.pages and not await self._add_erasures(
             cut, manifest, writer, rewrites_all=not base.states
         ):
             manifest.erasures_known_since = number
-            before = {}
+            previous_topics_by_id = {}
         topics = cut.state("topics").topics
         for pattern in self._excluded_topic_patterns:
-            if not any(fnmatchcase(each.name, pattern) for each in topics):
+            if not any(fnmatchcase(topic.name, pattern) for topic in topics):
                 self._notify_user(f"--exclude {pattern!r} matches no topic")
         for topic in topics:
             if topic.partitions:
                 manifest.topics.append(
-                    _with_reusable_chunks(topic, before.get(topic.topic_id, SavedTopic()))
+                    _with_reusable_chunks(
+                        topic, previous_topics_by_id.get(topic.topic_id, SavedTopic())
+                    )
                 )
             elif RESTORE_IN_PROGRESS in topic.settings:
                 self._notify_user(f"topic {topic.name} is left out, because it is being restored")
@@ -201,28 +212,38 @@ class BackupSaver:
         Return False if the list has a gap, because some earlier erasures are no longer known.
         """
         await writer.flush()
-        saved: list[Erasure] = []
+        saved_erasures: list[Erasure] = []
         is_whole = True
-        current = cut.state(_ERASURES_SOURCE).erasures
+        cluster_erasures = cut.state(_ERASURES_SOURCE).erasures
         for part in manifest.erasures:
             try:
-                saved += (await self._repository.state([part], "a list of erasures")).erasures
+                saved_erasures += (
+                    await self._repository.state([part], "a list of erasures")
+                ).erasures
             except BackupDamaged as error:
                 self._notify_user(str(error))
-                is_whole = bool(current) and current[0].number == 1
+                is_whole = bool(cluster_erasures) and cluster_erasures[0].number == 1
                 rewrites_all = True
         # A forced recovery can make the cluster use a number twice.
-        known = {(each.number, each.ordered_at_ms) for each in saved}
-        new = [each for each in current if (each.number, each.ordered_at_ms) not in known]
-        follows = not new or new[0].number <= 1 + max((each.number for each in saved), default=0)
+        saved_keys = {(erasure.number, erasure.ordered_at_ms) for erasure in saved_erasures}
+        erasures_to_write = [
+            erasure
+            for erasure in cluster_erasures
+            if (erasure.number, erasure.ordered_at_ms) not in saved_keys
+        ]
+        is_contiguous = not erasures_to_write or erasures_to_write[0].number <= 1 + max(
+            (erasure.number for erasure in saved_erasures), default=0
+        )
         if rewrites_all or len(manifest.erasures) >= ERASURE_PARTS_MAX:
             manifest.ClearField("erasures")
-            new = saved + new
-        if new:
+            erasures_to_write = saved_erasures + erasures_to_write
+        if erasures_to_write:
             manifest.erasures.append(
-                await writer.add_state(State(erasures=new).SerializeToString(deterministic=True))
+                await writer.add_state(
+                    State(erasures=erasures_to_write).SerializeToString(deterministic=True)
+                )
             )
-        return is_whole and follows
+        return is_whole and is_contiguous
 
     async def _copy_partitions(
         self, manifest: Manifest, writer: BackupDataWriter, *, is_exact: bool
@@ -233,42 +254,49 @@ class BackupSaver:
         """
         copies = [
             copy
-            for saved in manifest.topics
-            for number, partition in enumerate(saved.partitions)
-            if (copy := PartitionBackup(saved.topic, number, partition)).offsets_left
+            for saved_topic in manifest.topics
+            for partition_id, partition in enumerate(saved_topic.partitions)
+            if (copy := PartitionBackup(saved_topic.topic, partition_id, partition)).offsets_left
         ]
-        self._progress.begin_phase("copying", sum(each.offsets_left for each in copies))
-        deleted: set[str] = set()
+        self._progress.begin_phase("copying", sum(copy.offsets_left for copy in copies))
+        deleted_topics: set[str] = set()
 
         async def run(copy: PartitionBackup) -> bool:
             try:
                 return await copy.run(self._calls, writer, self._progress.add)
             except TopicUnknown:
                 if not is_exact and is_stored_queue_topic(copy.topic):
-                    deleted.add(copy.topic.name)
-                return copy.topic.name in deleted
+                    deleted_topics.add(copy.topic.name)
+                return copy.topic.name in deleted_topics
 
-        copying = asyncio.create_task(map_concurrently(copies, run, PARTITIONS_AT_ONCE))
+        copy_task = asyncio.create_task(map_concurrently(copies, run, PARTITIONS_AT_ONCE))
         try:
-            while not (await asyncio.wait([copying], timeout=PROGRESS_SAVE_INTERVAL_S))[0]:
-                so_far = deepcopy(manifest)
+            while not (await asyncio.wait([copy_task], timeout=PROGRESS_SAVE_INTERVAL_S))[0]:
+                partial_manifest = deepcopy(manifest)
                 self._may_have_partial_manifest = True
                 await writer.flush()
                 writer.keep()
-                await self._repository.save_partial_manifest(so_far)
+                await self._repository.save_partial_manifest(partial_manifest)
         finally:
-            copying.cancel()
-            await asyncio.gather(copying, return_exceptions=True)
+            copy_task.cancel()
+            await asyncio.gather(copy_task, return_exceptions=True)
         for index in reversed(range(len(manifest.topics))):
-            if manifest.topics[index].topic.name in deleted:
+            if manifest.topics[index].topic.name in deleted_topics:
                 del manifest.topics[index]
-        return [copy.topic.name for copy, fits in copying.result().items() if not fits]
+        return [
+            copy.topic.name for copy, is_complete in copy_task.result().items() if not is_complete
+        ]
 
 
-def _with_reusable_chunks(topic: Topic, before: SavedTopic) -> SavedTopic:
+def _with_reusable_chunks(topic: Topic, previous_topic: SavedTopic) -> SavedTopic:
     """Return a topic's entry for a new manifest, with the reusable chunks of its previous entry."""
-    compacts = TopicConfig.from_stored(topic.settings).is_compacted
-    earlier = zip(before.partitions, before.topic.partitions, topic.partitions, strict=False)
-    partitions = [reusable_chunks(*each, compacts=compacts) for each in earlier]
-    added = [SavedPartition()] * (len(topic.partitions) - len(partitions))
-    return SavedTopic(topic=topic, partitions=partitions + added)
+    is_compacted = TopicConfig.from_stored(topic.settings).is_compacted
+    partitions_with_bounds = zip(
+        previous_topic.partitions, previous_topic.topic.partitions, topic.partitions, strict=False
+    )
+    partitions = [
+        reusable_chunks(*partition_and_bounds, compacts=is_compacted)
+        for partition_and_bounds in partitions_with_bounds
+    ]
+    added_partitions = [SavedPartition()] * (len(topic.partitions) - len(partitions))
+    return SavedTopic(topic=topic, partitions=partitions + added_partitions)

@@ -25,11 +25,16 @@ async def find_missing_objects(
 
     Only the objects' sizes are checked, and no data is read.
     """
-    sizes = {each.name: each.size_bytes for each in await repository.store.list_objects(DATA)}
+    sizes_by_name = {
+        data_object.name: data_object.size_bytes
+        for data_object in await repository.store.list_objects(DATA)
+    }
     return [
-        repository.damage_error(part, what, "is cut short" if name in sizes else "is missing")
-        for part, what in parts_of(manifest)
-        if sizes.get(name := object_name(part), 0) < part.start + part.length
+        repository.damage_error(
+            part, description, "is cut short" if name in sizes_by_name else "is missing"
+        )
+        for part, description in parts_of(manifest)
+        if sizes_by_name.get(name := object_name(part), 0) < part.start + part.length
     ]
 
 
@@ -43,12 +48,12 @@ async def find_damaged_objects(
     if problems := await find_missing_objects(repository, manifest):
         return problems
     tally.begin_phase("verifying", sum(part.length for part, _ in parts_of(manifest)))
-    remaining = parts_of(manifest)
+    remaining_parts = parts_of(manifest)
 
     async def read(_: int) -> None:
-        for part, what in remaining:
+        for part, description in remaining_parts:
             try:
-                await repository.read(part, what)
+                await repository.read(part, description)
             except BackupDamaged as problem:
                 problems.append(
                     BackupDamaged(problem.message)

@@ -64,13 +64,13 @@ async def produce_load(
 
     loop = asyncio.get_running_loop()
     values = random_values(record_bytes)
-    failed = 0
+    failed_count = 0
     first_error = None
 
     def acknowledged(sent_s: float, _metadata: Any, error: ClientError | None) -> None:
-        nonlocal failed, first_error
+        nonlocal failed_count, first_error
         if error is not None:
-            failed += 1
+            failed_count += 1
             first_error = first_error or error
         elif latencies is not None:
             latencies.add(round((loop.time() - sent_s) * 1_000_000))
@@ -78,36 +78,36 @@ async def produce_load(
     await producer.writer(topic)
     pacer = None if rate is None else Pacer(rate, loop.time, behind_s_max=math.inf)
     began_s = due_s = loop.time()
-    sent = 0
-    while limits.records is None or sent < limits.records:
+    sent_count = 0
+    while limits.records is None or sent_count < limits.records:
         if pacer is not None:
             due_s = await pacer.wait_for_turn()
-        if sent % YIELD_EVERY_RECORDS == 0:
+        if sent_count % YIELD_EVERY_RECORDS == 0:
             await asyncio.sleep(0)  # Let the producer send its batches.
         if (
             limits.seconds is not None
-            and (pacer is not None or sent % YIELD_EVERY_RECORDS == 0)
+            and (pacer is not None or sent_count % YIELD_EVERY_RECORDS == 0)
             and loop.time() - began_s >= limits.seconds
         ):
             break
-        value = values[sent % len(values)]
-        delivery: Any = None
+        value = values[sent_count % len(values)]
+        on_delivery: Any = None
         if latencies is not None:
             # At a fixed rate, latency counts from when the record was due, not when it was sent.
-            delivery = partial(acknowledged, loop.time() if pacer is None else due_s)
+            on_delivery = partial(acknowledged, loop.time() if pacer is None else due_s)
         while True:
             try:
-                producer.send_nowait(topic, value, on_delivery=delivery)
+                producer.send_nowait(topic, value, on_delivery=on_delivery)
                 break
             except NotReady:
                 await producer.room()
-        sent += 1
-        progress.records = sent
+        sent_count += 1
+        progress.records = sent_count
         progress.size_bytes += len(value)
     await producer.flush()
-    if failed:
+    if failed_count:
         raise CommandFailed(
-            f"{format_count(failed, 'record')} not acknowledged; the first error: {first_error}"
+            f"{format_count(failed_count, 'record')} not acknowledged; the first error: {first_error}"
         )
 
 
@@ -127,25 +127,29 @@ async def consume_load(
     Without `follow`, also stop at the partitions' current end. Raises ClientError.
     """
     loop = asyncio.get_running_loop()
-    pairs = [(topic, number) for number in await consumer.partitions_for(topic)]
-    ends = await consumer.end_offsets(pairs)
+    partitions = [(topic, partition_id) for partition_id in await consumer.partitions_for(topic)]
+    end_offsets = await consumer.end_offsets(partitions)
     first_s: float | None = None
     last_s = 0.0
     began_s = loop.time()
-    consumer.assign(pairs, start="earliest")
+    consumer.assign(partitions, start="earliest")
     while limits.records is None or progress.records < limits.records:
         if limits.seconds is not None and loop.time() - began_s >= limits.seconds:
             break
-        if not follow and all([await consumer.position(p) >= end for p, end in ends.items()]):
+        if not follow and all(
+            [await consumer.position(partition) >= end for partition, end in end_offsets.items()]
+        ):
             break
-        left = RECORDS_AT_ONCE
+        max_records = RECORDS_AT_ONCE
         if limits.records is not None:
-            left = min(left, limits.records - progress.records)
-        polled = await consumer.getmany(max_records=left, timeout_ms=POLL_MS)
-        for records in polled.values():
+            max_records = min(max_records, limits.records - progress.records)
+        records_by_partition = await consumer.getmany(max_records=max_records, timeout_ms=POLL_MS)
+        for records in records_by_partition.values():
             progress.records += len(records)
-            progress.size_bytes += sum([len(r.value or b"") + len(r.key or b"") for r in records])
-        if polled:
+            progress.size_bytes += sum(
+                [len(record.value or b"") + len(record.key or b"") for record in records]
+            )
+        if records_by_partition:
             last_s = loop.time() - began_s
             first_s = last_s if first_s is None else first_s
     return ArrivalTimes(first_s, last_s)

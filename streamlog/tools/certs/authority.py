@@ -50,7 +50,9 @@ class CertifiedKey:
 
 def pem_bundle(certificates: Iterable[x509.Certificate]) -> bytes:
     """Return the certificates as concatenated PEM."""
-    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+    return b"".join(
+        certificate.public_bytes(serialization.Encoding.PEM) for certificate in certificates
+    )
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
@@ -121,10 +123,10 @@ def sign_certificate(
 def alternative_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
     """Return a certificate's subject alternative names."""
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return []
-    return list(found.value)
+    return list(extension.value)
 
 
 def is_issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
@@ -143,10 +145,10 @@ def _authority_key_identifier(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
     hashes.
     """
     try:
-        stated = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
+        extension = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     except x509.ExtensionNotFound:
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(ca.key.public_key())
-    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(stated.value)
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
 
 
 def _certificate_builder(

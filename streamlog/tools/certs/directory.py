@@ -68,7 +68,7 @@ def init(
     `nodes` maps node ids to their host names. Return the new folders.
     """
     with _lock_directory(root, create=True):
-        before = list(root.iterdir())
+        existing_paths = list(root.iterdir())
         for node, hosts in nodes.items():
             _check_hosts_covered(root / f"node-{node}", hosts)
         if not (root / "ca").exists():
@@ -85,7 +85,7 @@ def init(
             )
         for user in clients:
             _create_node_or_client_folder(root / f"client-{user}", user, validity)
-        return sorted(path for path in root.glob("*/") if path not in before)
+        return sorted(path for path in root.glob("*/") if path not in existing_paths)
 
 
 def renew(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
@@ -119,15 +119,15 @@ def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]
     """
     with _lock_directory(root):
         for path, ca in _trust_bundle_paths(root).items():
-            cas = set(_trusted_ca_certificates(root, ca))
-            if len(cas) < 2 or not cas <= set(read_certificates(path)):
+            ca_certificates = set(_trusted_ca_certificates(root, ca))
+            if len(ca_certificates) < 2 or not ca_certificates <= set(read_certificates(path)):
                 raise _rotation_order_error(f"{path} does not have a new CA yet", "trust")
         for ca in CA_NAMES:
-            current = root / "ca" / f"{ca}.pem"
-            if (following := current.with_suffix(".next.pem")).exists():
-                old = authority.pem_bundle(read_certificates(current))
-                write_atomically(current.with_suffix(".old.crt"), old, PUBLIC_MODE)
-                following.replace(current)
+            current_ca_path = root / "ca" / f"{ca}.pem"
+            if (next_ca_path := current_ca_path.with_suffix(".next.pem")).exists():
+                old_ca_pem = authority.pem_bundle(read_certificates(current_ca_path))
+                write_atomically(current_ca_path.with_suffix(".old.crt"), old_ca_pem, PUBLIC_MODE)
+                next_ca_path.replace(current_ca_path)
         return _reissue_leaf_certificates(root, validity, new_keys=True)
 
 
@@ -163,59 +163,67 @@ def load_ca(root: Path, ca: str) -> CertifiedKey:
     return CertifiedKey(certificate, key)
 
 
-def write_key_and_certificate(path: Path, pair: CertifiedKey) -> None:
+def write_key_and_certificate(path: Path, certified_key: CertifiedKey) -> None:
     """Write the private key and the certificate to `path` with the suffixes .key and .crt."""
-    write_atomically(path.with_suffix(".key"), pair.key_pem, PRIVATE_MODE)
-    write_atomically(path.with_suffix(".crt"), pair.certificate_pem, PUBLIC_MODE)
+    write_atomically(path.with_suffix(".key"), certified_key.key_pem, PRIVATE_MODE)
+    write_atomically(path.with_suffix(".crt"), certified_key.certificate_pem, PUBLIC_MODE)
 
 
 def _check_hosts_covered(folder: Path, hosts: Sequence[str]) -> None:
     if not folder.exists():
         return
     names = authority.alternative_names(read_certificates(folder / "server.crt")[0])
-    if lacking := sorted(set(hosts) - {str(name.value) for name in names}):
+    if uncovered_hosts := sorted(set(hosts) - {str(name.value) for name in names}):
         raise CommandFailed(
-            f"{folder} exists, but its certificate does not cover {', '.join(lacking)}; remove it to have a new one made",
+            f"{folder} exists, but its certificate does not cover {', '.join(uncovered_hosts)}; remove it to have a new one made",
             EXIT_USAGE,
         )
 
 
 def _create_node_or_client_folder(
-    holder: Path, name: str, validity: timedelta, hosts: Sequence[str] = (), node: int | None = None
+    target_folder: Path,
+    name: str,
+    validity: timedelta,
+    hosts: Sequence[str] = (),
+    node: int | None = None,
 ) -> None:
     """Create the folder of a node or a client with its certificates, unless the folder exists."""
-    if holder.exists():
+    if target_folder.exists():
         return
-    with _create_folder_atomically(holder, 0o755) as folder:
+    with _create_folder_atomically(target_folder, 0o755) as folder:
         for stem, kind in CERTIFICATE_KINDS.items():
-            if holder.match(kind.folder_pattern):
-                ca = _signing_ca(holder.parent, kind, validity)
+            if target_folder.match(kind.folder_pattern):
+                ca = _signing_ca(target_folder.parent, kind, validity)
                 node_id = node if stem == "peer" else None
-                pair = authority.issue_certificate(
+                certified_key = authority.issue_certificate(
                     ca, name, kind.usages, hosts=hosts, node_id=node_id, validity=validity
                 )
-                write_key_and_certificate(folder / stem, pair)
+                write_key_and_certificate(folder / stem, certified_key)
                 write_atomically(
-                    folder / f"{kind.ca}.crt", _trust_bundle(holder.parent, kind.ca), PUBLIC_MODE
+                    folder / f"{kind.ca}.crt",
+                    _trust_bundle(target_folder.parent, kind.ca),
+                    PUBLIC_MODE,
                 )
 
 
 def _reissue_leaf_certificates(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
-    leaves = {path: read_certificates(path)[0] for path in _leaf_certificate_paths(root)}
+    certificates_by_path = {
+        path: read_certificates(path)[0] for path in _leaf_certificate_paths(root)
+    }
     signers = {stem: _signing_ca(root, kind, validity) for stem, kind in CERTIFICATE_KINDS.items()}
-    for path, old in leaves.items():
+    for path, old_certificate in certificates_by_path.items():
         key = authority.new_key() if new_keys else None
         usages = CERTIFICATE_KINDS[path.stem].usages
-        names = authority.alternative_names(old)
-        public = (key or old).public_key()
-        new = authority.sign_certificate(
-            signers[path.stem], old.subject, public, usages, names, validity
+        names = authority.alternative_names(old_certificate)
+        public_key = (key or old_certificate).public_key()
+        new_certificate = authority.sign_certificate(
+            signers[path.stem], old_certificate.subject, public_key, usages, names, validity
         )
         if key is None:
-            write_atomically(path, authority.pem_bundle([new]), PUBLIC_MODE)
+            write_atomically(path, authority.pem_bundle([new_certificate]), PUBLIC_MODE)
         else:
-            write_key_and_certificate(path, CertifiedKey(new, key))
-    return list(leaves)
+            write_key_and_certificate(path, CertifiedKey(new_certificate, key))
+    return list(certificates_by_path)
 
 
 def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> CertifiedKey:
@@ -235,9 +243,9 @@ def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> Certi
 
 def _leaf_certificate_paths(root: Path) -> list[Path]:
     return sorted(
-        p
+        path
         for stem, kind in CERTIFICATE_KINDS.items()
-        for p in root.glob(f"{kind.folder_pattern}/{stem}.crt")
+        for path in root.glob(f"{kind.folder_pattern}/{stem}.crt")
     )
 
 
@@ -248,9 +256,11 @@ def _trust_bundle_paths(root: Path) -> dict[Path, str]:
 
 
 def _trusted_ca_certificates(root: Path, ca: str) -> list[x509.Certificate]:
-    current = root / "ca" / f"{ca}.pem"
-    others = filter(Path.exists, map(current.with_suffix, (".next.pem", ".old.crt")))
-    return [read_certificates(path)[0] for path in (current, *others)]
+    current_ca_path = root / "ca" / f"{ca}.pem"
+    other_ca_paths = filter(
+        Path.exists, map(current_ca_path.with_suffix, (".next.pem", ".old.crt"))
+    )
+    return [read_certificates(path)[0] for path in (current_ca_path, *other_ca_paths)]
 
 
 def _trust_bundle(root: Path, ca: str) -> bytes:
@@ -265,8 +275,8 @@ def _write_trust_bundles(root: Path) -> list[Path]:
 
 
 def _write_ca(path: Path, ca: str) -> None:
-    made = authority.make_ca(CA_NAMES[ca])
-    write_atomically(path, made.certificate_pem + made.key_pem, PRIVATE_MODE)
+    certified_key = authority.make_ca(CA_NAMES[ca])
+    write_atomically(path, certified_key.certificate_pem + certified_key.key_pem, PRIVATE_MODE)
 
 
 @contextmanager
@@ -303,5 +313,5 @@ def _no_cas_error(root: Path) -> CommandFailed:
     )
 
 
-def _rotation_order_error(why: str, step: str) -> CommandFailed:
-    return CommandFailed(f"{why}; '--rotate-ca {step}' comes first", EXIT_USAGE)
+def _rotation_order_error(reason: str, step: str) -> CommandFailed:
+    return CommandFailed(f"{reason}; '--rotate-ca {step}' comes first", EXIT_USAGE)

@@ -45,20 +45,20 @@ def write_atomically(path: Path, content: bytes, mode: int) -> None:
     node can still read it.
     """
     try:
-        descriptor, temporary = tempfile.mkstemp(prefix=".new-", dir=path.parent)
+        descriptor, temporary_path = tempfile.mkstemp(prefix=".new-", dir=path.parent)
         try:
             with os.fdopen(descriptor, "wb") as file:
                 with suppress(FileNotFoundError, PermissionError):
-                    old = path.stat()
-                    os.fchown(descriptor, old.st_uid, old.st_gid)
-                    mode |= old.st_mode & stat.S_IRGRP
+                    old_stat = path.stat()
+                    os.fchown(descriptor, old_stat.st_uid, old_stat.st_gid)
+                    mode |= old_stat.st_mode & stat.S_IRGRP
                 os.fchmod(descriptor, mode)
                 file.write(content)
                 file.flush()
                 os.fsync(descriptor)
-            Path(temporary).replace(path)
+            Path(temporary_path).replace(path)
         finally:
-            Path(temporary).unlink(missing_ok=True)
+            Path(temporary_path).unlink(missing_ok=True)
     except OSError as error:
         raise CommandFailed(f"cannot write {path}: {error.strerror}") from error
 

@@ -44,17 +44,17 @@ def inspect(path: Path) -> list[dict[str, Any]]:
             EXIT_USAGE,
         )
     rows = []
-    seen = set()
+    seen_certificates = set()
     for file in sorted(files):
         try:
             chain = read_certificates(file)
             for certificate in chain:
-                if certificate not in seen or file.stem not in CA_NAMES:
+                if certificate not in seen_certificates or file.stem not in CA_NAMES:
                     problems = list(_validity_problems(certificate))
                     if certificate is chain[0]:
                         problems += _key_and_ca_problems(file, chain)
                     rows.append(_certificate_row(file, certificate, problems))
-            seen.update(chain)
+            seen_certificates.update(chain)
         except CommandFailed as failure:
             rows.append(_certificate_row(file, None, [failure.message]))
     return rows
@@ -123,5 +123,5 @@ def _grpc_problem(file: Path, chain: list[x509.Certificate]) -> str:
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:
-    constraints = (each.value for each in certificate.extensions)
-    return any(isinstance(each, x509.BasicConstraints) and each.ca for each in constraints)
+    extension_values = (extension.value for extension in certificate.extensions)
+    return any(isinstance(value, x509.BasicConstraints) and value.ca for value in extension_values)

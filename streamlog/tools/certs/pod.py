@@ -36,11 +36,11 @@ def main(settings_file: Path, ca_folder: Path) -> None:
     ca = CertifiedKey(x509.load_pem_x509_certificate((ca_folder / "tls.crt").read_bytes()), key)
     node_id = settings["node.id"]
     validity = ca.certificate.not_valid_after_utc - datetime.now(UTC)
-    issued = issue_certificate(
+    certified_key = issue_certificate(
         ca, f"node-{node_id}", PEER_USAGES, node_id=node_id, validity=validity
     )
-    Path(settings["peer.key.file"]).write_bytes(issued.key_pem)
-    Path(settings["peer.cert.file"]).write_bytes(issued.certificate_pem)
+    Path(settings["peer.key.file"]).write_bytes(certified_key.key_pem)
+    Path(settings["peer.cert.file"]).write_bytes(certified_key.certificate_pem)
     Path(settings["peer.ca.file"]).write_bytes(ca.certificate_pem)
 
 

@@ -17,20 +17,23 @@ ENTRIES_PER_CALL: Final = 1_000
 
 
 def access_steps(
-    admin: Admin, present: ClusterLayout, wanted: ClusterLayout, removed: Collection[Acl | Quota]
+    admin: Admin,
+    current_layout: ClusterLayout,
+    desired_layout: ClusterLayout,
+    removed_entries: Collection[Acl | Quota],
 ) -> Iterator[PlanStep]:
-    """Yield the plan steps that add or change the file's ACLs and quotas, and delete the `removed` ones.
+    """Yield the plan steps that add or change the file's ACLs and quotas, and delete the `removed_entries`.
 
     Deny ACLs are added first and deleted last. An interruption between two steps therefore never leaves
     an allow ACL without the deny ACL that limits it.
     """
-    quotas = {each.user: each for each in present.access if isinstance(each, Quota)}
+    quotas = {entry.user: entry for entry in current_layout.access if isinstance(entry, Quota)}
     changes: dict[Acl | Quota, LayoutChange] = {}
-    for entry in sorted(wanted.access, key=_is_denial, reverse=True):
-        if entry in present.access:
+    for entry in sorted(desired_layout.access, key=_is_denial, reverse=True):
+        if entry in current_layout.access:
             continue
-        line = wanted.access[entry]
-        obstacle = _unknown_user_problem(entry, present.users)
+        line = desired_layout.access[entry]
+        obstacle = _unknown_user_problem(entry, current_layout.users)
         if isinstance(entry, Acl):
             changes[entry] = LayoutChange(
                 "create",
@@ -41,12 +44,17 @@ def access_steps(
                 obstacle=obstacle,
             )
         else:
-            old = quotas.get(entry.user)
-            rates = list(_quota_rate_differences(old, entry))
+            current_quota = quotas.get(entry.user)
+            rate_changes = list(_quota_rate_differences(current_quota, entry))
             changes[entry] = LayoutChange(
-                "alter" if old else "create", "quota", entry.user, line, rates, obstacle=obstacle
+                "alter" if current_quota else "create",
+                "quota",
+                entry.user,
+                line,
+                rate_changes,
+                obstacle=obstacle,
             )
-    for entry in sorted(removed, key=_is_denial):
+    for entry in sorted(removed_entries, key=_is_denial):
         if isinstance(entry, Acl):
             warnings = ["other ACLs may allow what this one denied"] if entry.deny else []
             changes[entry] = LayoutChange("delete", "acl", str(entry), warnings=warnings)
@@ -54,13 +62,15 @@ def access_steps(
             changes[entry] = LayoutChange("delete", "quota", entry.user)
     entries = list(changes)
     for start in range(0, len(entries), ENTRIES_PER_CALL):
-        part = entries[start : start + ENTRIES_PER_CALL]
+        step_entries = entries[start : start + ENTRIES_PER_CALL]
         call = partial(
             admin.alter_access,
-            put=[each for each in part if each in wanted.access],
-            remove=[each for each in part if each not in wanted.access],
+            put=[entry for entry in step_entries if entry in desired_layout.access],
+            remove=[entry for entry in step_entries if entry not in desired_layout.access],
         )
-        yield PlanStep([changes[each] for each in part], call, partial(call, validate_only=True))
+        yield PlanStep(
+            [changes[entry] for entry in step_entries], call, partial(call, validate_only=True)
+        )
 
 
 def _is_denial(entry: Acl | Quota) -> bool:
@@ -74,11 +84,13 @@ def _unknown_user_problem(entry: Acl | Quota, users: Collection[str]) -> str:
     return f"there is no user {name!r} ('streamlog user create' adds one)"
 
 
-def _quota_rate_differences(before: Quota | None, after: Quota) -> Iterator[FieldChange]:
-    for name, rate in after.rates.items():
-        old = before.rates[name] if before else None
-        if rate != (old or 0):
-            yield FieldChange(name, old, rate, partial(_rate_text, name))
+def _quota_rate_differences(
+    current_quota: Quota | None, desired_quota: Quota
+) -> Iterator[FieldChange]:
+    for name, rate in desired_quota.rates.items():
+        current_rate = current_quota.rates[name] if current_quota else None
+        if rate != (current_rate or 0):
+            yield FieldChange(name, current_rate, rate, partial(_rate_text, name))
 
 
 def _rate_text(name: str, rate: int) -> str:

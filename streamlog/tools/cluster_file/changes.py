@@ -21,9 +21,9 @@ class FieldChange:
     """Formats either value for people."""
 
     def __str__(self) -> str:
-        after = "(removed)" if self.after is None else self.show(self.after)
-        before = "" if self.before is None else f"{self.show(self.before)} -> "
-        return f"{self.name}: {before}{after}"
+        new_value_text = "(removed)" if self.after is None else self.show(self.after)
+        old_value_prefix = "" if self.before is None else f"{self.show(self.before)} -> "
+        return f"{self.name}: {old_value_prefix}{new_value_text}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,23 +67,27 @@ def as_json(value: object) -> str:
 
 
 def setting_differences(
-    known: Mapping[str, Setting[Any]], before: Mapping[str, str] | None, after: Mapping[str, str]
+    definitions: Mapping[str, Setting[Any]],
+    old_settings: Mapping[str, str] | None,
+    new_settings: Mapping[str, str],
 ) -> list[FieldChange]:
     """Return the settings whose values differ. A missing setting counts as its default.
 
-    `before` is None for a new topic or queue.
+    `old_settings` is None for a new topic or queue.
     """
 
     def difference(key: str) -> FieldChange:
-        setting = known[key]
+        setting = definitions[key]
 
         def value(settings: Mapping[str, str]) -> object:
             return setting.parse(settings[key]) if key in settings else setting.default
 
         def show(value: object) -> str:
-            return format_for_display(known, key, setting.format(value)) or '""'
+            return format_for_display(definitions, key, setting.format(value)) or '""'
 
-        return FieldChange(key, None if before is None else value(before), value(after), show)
+        return FieldChange(
+            key, None if old_settings is None else value(old_settings), value(new_settings), show
+        )
 
-    differences = map(difference, sorted({*(before or ()), *after}))
-    return [each for each in differences if each.before != each.after]
+    differences = map(difference, sorted({*(old_settings or ()), *new_settings}))
+    return [change for change in differences if change.before != change.after]

@@ -64,7 +64,7 @@ class QueueLayout:
     def topics(self) -> list[str]:
         """The topics that the queue reads, and its dead-letter topic."""
         names = [
-            *(each.topic for each in self.bindings),
+            *(binding.topic for binding in self.bindings),
             self.settings.get(DEAD_LETTER_TOPIC_SETTING),
         ]
         return list(dict.fromkeys(filter(None, names)))
@@ -113,10 +113,14 @@ async def read_layout(
         except TopicUnknown:  # It was deleted after it was listed.
             del layout.topics[name]
             return
-        known = (each for each in topic.config if each.key in DECLARABLE_TOPIC_SETTINGS)
-        settings = {each.key: each.value for each in known if each.overridden}
-        replicas = len(topic.partitions[0].replica_node_ids)
-        layout.topics[name] = TopicLayout(len(topic.partitions), replicas, settings)
+        declarable_settings = (
+            setting for setting in topic.config if setting.key in DECLARABLE_TOPIC_SETTINGS
+        )
+        settings = {
+            setting.key: setting.value for setting in declarable_settings if setting.overridden
+        }
+        replica_count = len(topic.partitions[0].replica_node_ids)
+        layout.topics[name] = TopicLayout(len(topic.partitions), replica_count, settings)
 
     async def read_queue(name: str) -> None:
         try:
@@ -127,16 +131,16 @@ async def read_layout(
         layout.queues[name] = QueueLayout(queue.bindings, settings, queue.labels)
 
     if "topics" in sections:
-        for each in await admin.list_topics():
-            if not is_internal(each.name):
-                layout.topics[each.name] = TopicLayout(
-                    each.partition_count, each.replication_factor
+        for topic in await admin.list_topics():
+            if not is_internal(topic.name):
+                layout.topics[topic.name] = TopicLayout(
+                    topic.partition_count, topic.replication_factor
                 )
         names = [name for name in layout.topics if settings_of is None or name in settings_of]
         await map_concurrently(names, read_topic, CALLS_AT_ONCE)
     if "queues" in sections:
         await map_concurrently(
-            [each.name for each in await admin.list_queues()], read_queue, CALLS_AT_ONCE
+            [queue.name for queue in await admin.list_queues()], read_queue, CALLS_AT_ONCE
         )
     if "acls" in sections or "quotas" in sections:
         for entry in await admin.describe_access():

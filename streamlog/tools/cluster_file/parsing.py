@@ -122,12 +122,15 @@ def _parse_queue(name: str, value: YamlValue) -> QueueLayout:
         bindings = tuple(map(_parse_binding, fields["bindings"].elements()))
     settings = _parse_settings(fields.get("settings", MISSING), QUEUE_SETTINGS, "a queue")
     settings.setdefault(DEAD_LETTER_TOPIC, f"{name}.dlq")
-    labels = {key: each.text() for key, each in fields.get("labels", MISSING).mapping().items()}
-    stored = validated_definition(
+    labels = {
+        key: label_value.text()
+        for key, label_value in fields.get("labels", MISSING).mapping().items()
+    }
+    definition = validated_definition(
         QueueDefinition(bindings=map(binding_to_proto, bindings), settings=settings, labels=labels)
     )
     return QueueLayout(
-        bindings, dict(stored.settings), labels, _parse_flag(fields.get("from_end")), value.line
+        bindings, dict(definition.settings), labels, _parse_flag(fields.get("from_end")), value.line
     )
 
 
@@ -141,12 +144,12 @@ def _parse_binding(value: YamlValue) -> Binding:
     if isinstance(value.content, str):
         return Binding(value.text())
     fields = value.fields("key", *CONDITION_LISTS, required=["topic"])
-    lists = {
-        name: [_parse_header_condition(each) for each in fields.get(name, MISSING).elements()]
+    condition_lists = {
+        name: [_parse_header_condition(element) for element in fields.get(name, MISSING).elements()]
         for name in CONDITION_LISTS
     }
     key = fields["key"].text() if "key" in fields else ""
-    binding = Binding(fields["topic"].text(), key=key, **lists)
+    binding = Binding(fields["topic"].text(), key=key, **condition_lists)
     with _errors_at_line_of(value):
         check_filter(binding_to_proto(binding).filter)
     return binding
@@ -155,8 +158,10 @@ def _parse_binding(value: YamlValue) -> Binding:
 def _parse_header_condition(value: YamlValue) -> HeaderCondition:
     fields = value.fields("equals", "prefix", "least", "most", required=["header"])
     tests: dict[str, Any] = {
-        name: _parse_numeric_bound(each) if name in {"least", "most"} else _parse_bytes(each)
-        for name, each in fields.items()
+        name: _parse_numeric_bound(field_value)
+        if name in {"least", "most"}
+        else _parse_bytes(field_value)
+        for name, field_value in fields.items()
         if name != "header"
     }
     with _errors_at_line_of(value):
@@ -173,33 +178,41 @@ def _parse_numeric_bound(value: YamlValue) -> float:
 def _parse_bytes(value: YamlValue) -> bytes:
     if not isinstance(value.content, dict):
         return value.text().encode()
-    encoded = value.fields(required=["base64"])["base64"]
+    base64_value = value.fields(required=["base64"])["base64"]
     try:
-        return base64.b64decode(encoded.text(), validate=True)
+        return base64.b64decode(base64_value.text(), validate=True)
     except ValueError:
-        raise encoded.refusal("bytes in base64") from None
+        raise base64_value.refusal("bytes in base64") from None
 
 
 def _parse_acls(value: YamlValue) -> Iterator[Acl]:
     fields = value.fields("allow", "deny", *_RESOURCES, "prefix", required=["principal"])
     verb = _require_exactly_one_field(value, "allow", "deny")
     resource = _require_exactly_one_field(value, *_RESOURCES)
-    kind = _RESOURCES[resource]
+    resource_type = _RESOURCES[resource]
     principal = normalize_principal(fields["principal"].text())
-    if kind is ResourceType.CLUSTER and not _parse_flag(fields[resource]):
+    if resource_type is ResourceType.CLUSTER and not _parse_flag(fields[resource]):
         raise fields[resource].refusal("true, or name another resource")
-    name = ANY if kind is ResourceType.CLUSTER else fields[resource].text()
+    name = ANY if resource_type is ResourceType.CLUSTER else fields[resource].text()
     operations = {
-        each.name.lower(): each for each in (*OPERATIONS_BY_RESOURCE_TYPE[kind], Operation.ALL)
+        operation.name.lower(): operation
+        for operation in (*OPERATIONS_BY_RESOURCE_TYPE[resource_type], Operation.ALL)
     }
-    allowed = f"operations of {kind.with_article}, in a list: [{', '.join(operations)}]"
+    allowed_description = (
+        f"operations of {resource_type.with_article}, in a list: [{', '.join(operations)}]"
+    )
     if not (words := fields[verb].elements()):
-        raise fields[verb].refusal(f"one or more {allowed}")
+        raise fields[verb].refusal(f"one or more {allowed_description}")
     for word in words:
         if (operation := operations.get(word.text().lower().replace("-", "_"))) is None:
-            raise word.refusal(allowed)
+            raise word.refusal(allowed_description)
         acl = Acl(
-            principal, operation, kind, name, _parse_flag(fields.get("prefix")), verb == "deny"
+            principal,
+            operation,
+            resource_type,
+            name,
+            _parse_flag(fields.get("prefix")),
+            verb == "deny",
         )
         with _errors_at_line_of(value):
             check_entry(acl)
@@ -209,9 +222,9 @@ def _parse_acls(value: YamlValue) -> Iterator[Acl]:
 def _require_exactly_one_field(value: YamlValue, *names: str) -> str:
     present_names = [name for name in names if name in value.mapping()]
     if len(present_names) != 1:
-        has = " and ".join(present_names) or "none"
+        present_names_text = " and ".join(present_names) or "none"
         raise InvalidClusterFile(
-            value.line, f"an ACL needs one of {', '.join(names)}, but has {has}"
+            value.line, f"an ACL needs one of {', '.join(names)}, but has {present_names_text}"
         )
     return present_names[0]
 
@@ -219,34 +232,40 @@ def _require_exactly_one_field(value: YamlValue, *names: str) -> str:
 def _parse_quota(user: str, value: YamlValue) -> Quota:
     check_entry(Quota(user))
     rates = {}
-    for name, each in value.fields(*Quota(user).rates).items():
-        if each.text() != "unlimited":
-            rates[name] = _parse_number(each, 0, 2**63 - 1, "bytes/s" if "bytes" in name else "")
+    for name, rate_value in value.fields(*Quota(user).rates).items():
+        if rate_value.text() != "unlimited":
+            rates[name] = _parse_number(
+                rate_value, 0, 2**63 - 1, "bytes/s" if "bytes" in name else ""
+            )
     return Quota(user, **rates)
 
 
 def _parse_settings(
-    value: YamlValue, known: Mapping[str, Setting[Any]], of_what: str
+    value: YamlValue, definitions: Mapping[str, Setting[Any]], of_what: str
 ) -> dict[str, str]:
     settings = {}
-    for key, each in value.mapping().items():
-        with _errors_at_line_of(each):
-            if (setting := known.get(key)) is None:
-                raise unknown_key_error(key, known, of_what)
-            text = each.number_text() if isinstance(setting, IntegerSetting) else each.text()
+    for key, setting_value in value.mapping().items():
+        with _errors_at_line_of(setting_value):
+            if (setting := definitions.get(key)) is None:
+                raise unknown_key_error(key, definitions, of_what)
+            text = (
+                setting_value.number_text()
+                if isinstance(setting, IntegerSetting)
+                else setting_value.text()
+            )
             if text == _KAFKAS_UNLIMITED and getattr(setting, "unlimited", None) is not None:
                 text = "unlimited"
             settings[key] = setting.format(setting.parse(text))
     return settings
 
 
-def _parse_number(value: YamlValue | None, least: int, most: int, unit: str = "") -> int:
+def _parse_number(value: YamlValue | None, minimum: int, maximum: int, unit: str = "") -> int:
     if value is None:
         return 0
     number = parse_quantity(value.number_text(), unit)
-    if number is None or not least <= number <= most:
-        whole = f"a whole number from {least} to {most}"
-        raise value.refusal("a size, such as 500KB or 10MiB" if unit else whole)
+    if number is None or not minimum <= number <= maximum:
+        range_description = f"a whole number from {minimum} to {maximum}"
+        raise value.refusal("a size, such as 500KB or 10MiB" if unit else range_description)
     return number
 
 

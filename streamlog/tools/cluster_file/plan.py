@@ -37,65 +37,88 @@ class LayoutPlan:
         return [change for step in self.steps for change in step.changes]
 
 
-async def make_plan(admin: Admin, wanted: ClusterLayout, prune: Collection[str]) -> LayoutPlan:
+async def make_plan(
+    admin: Admin, desired_layout: ClusterLayout, prune: Collection[str]
+) -> LayoutPlan:
     """Compare the cluster with the file's layout, and return the steps that make the cluster match.
 
     Anything that the file does not list is deleted only if its section, such as "topics", is in `prune`.
     """
-    sections = set(wanted.sections)
-    if wanted.queues or "topics" in prune:
+    sections = set(desired_layout.sections)
+    if desired_layout.queues or "topics" in prune:
         sections |= {"topics", "queues"}
-    present = await read_layout(admin, sections, settings_of=wanted.topics)
-    steps = _topic_and_queue_steps(admin, present, wanted)
+    current_layout = await read_layout(admin, sections, settings_of=desired_layout.topics)
+    steps = _topic_and_queue_steps(admin, current_layout, desired_layout)
 
-    queues = _names_not_in_file(present.queues, wanted.queues)
-    remaining = present.queues | wanted.queues
-    for name in queues if "queues" in prune else ():
-        del remaining[name]
+    unlisted_queues = _names_not_in_file(current_layout.queues, desired_layout.queues)
+    remaining_queues = current_layout.queues | desired_layout.queues
+    for name in unlisted_queues if "queues" in prune else ():
+        del remaining_queues[name]
         change = LayoutChange(
             "delete", "queue", name, losses=["its unfinished messages will be dropped"]
         )
         steps.append(PlanStep([change], partial(admin.delete_queue, name)))
 
-    in_use = {topic for queue in remaining.values() for topic in queue.topics}
-    topics = _names_not_in_file(present.topics, {*wanted.topics, *in_use})
-    for name in topics if "topics" in prune else ():
+    topics_in_use = {topic for queue in remaining_queues.values() for topic in queue.topics}
+    unlisted_topics = _names_not_in_file(
+        current_layout.topics, {*desired_layout.topics, *topics_in_use}
+    )
+    for name in unlisted_topics if "topics" in prune else ():
         change = LayoutChange("delete", "topic", name, losses=["all its records will be deleted"])
         steps.append(PlanStep([change], partial(admin.delete_topic, name)))
 
-    keys = {each.key for each in wanted.access}
-    entries = [each for each in present.access if each.key not in keys]
-    removed = [each for each in entries if section_of(each) in prune]
-    steps += access_steps(admin, present, wanted, removed)
+    desired_keys = {entry.key for entry in desired_layout.access}
+    unlisted_entries = [entry for entry in current_layout.access if entry.key not in desired_keys]
+    removed_entries = [entry for entry in unlisted_entries if section_of(entry) in prune]
+    steps += access_steps(admin, current_layout, desired_layout, removed_entries)
 
-    unlisted = {"topics": topics, "queues": queues, "acls": [], "quotas": []}
-    for entry in entries:
-        unlisted[section_of(entry)].append(entry.key)
-    kept = (name for name in wanted.sections if name not in prune)
-    return LayoutPlan(steps, {name: unlisted[name] for name in kept if unlisted[name]})
+    unlisted_by_section = {
+        "topics": unlisted_topics,
+        "queues": unlisted_queues,
+        "acls": [],
+        "quotas": [],
+    }
+    for entry in unlisted_entries:
+        unlisted_by_section[section_of(entry)].append(entry.key)
+    unpruned_sections = (name for name in desired_layout.sections if name not in prune)
+    return LayoutPlan(
+        steps,
+        {
+            name: unlisted_by_section[name]
+            for name in unpruned_sections
+            if unlisted_by_section[name]
+        },
+    )
 
 
 def _topic_and_queue_steps(
-    admin: Admin, present: ClusterLayout, wanted: ClusterLayout
+    admin: Admin, current_layout: ClusterLayout, desired_layout: ClusterLayout
 ) -> list[PlanStep]:
     """Return the steps that create and alter topics and queues."""
-    topics = dict(wanted.topics)
-    for name, queue in wanted.queues.items():
+    topics = dict(desired_layout.topics)
+    for name, queue in desired_layout.queues.items():
         # A topic that was deleted under its queue is not brought back unless the file lists it.
-        old = present.queues[name].topics if name in present.queues else []
-        for own, topic in implied_topics(name, queue).items():
-            if own not in present.topics and own not in old:
-                topics.setdefault(own, topic)
+        current_queue_topics = (
+            current_layout.queues[name].topics if name in current_layout.queues else []
+        )
+        for implied_name, topic in implied_topics(name, queue).items():
+            if (
+                implied_name not in current_layout.topics
+                and implied_name not in current_queue_topics
+            ):
+                topics.setdefault(implied_name, topic)
     steps: list[PlanStep] = []
     for name, topic in topics.items():
-        steps += topic_steps(admin, name, present.topics.get(name), topic)
-    known = present.topics | topics
-    for name, queue in wanted.queues.items():
-        if step := queue_step(admin, name, present.queues.get(name), queue, known):
+        steps += topic_steps(admin, name, current_layout.topics.get(name), topic)
+    available_topics = current_layout.topics | topics
+    for name, queue in desired_layout.queues.items():
+        if step := queue_step(
+            admin, name, current_layout.queues.get(name), queue, available_topics
+        ):
             steps.append(step)
     return steps
 
 
-def _names_not_in_file(present: Collection[str], listed: Collection[str]) -> list[str]:
-    names = (name for name in present if not name.startswith(MANAGED_PREFIXES))
-    return sorted(name for name in names if name not in listed)
+def _names_not_in_file(cluster_names: Collection[str], listed_names: Collection[str]) -> list[str]:
+    names = (name for name in cluster_names if not name.startswith(MANAGED_PREFIXES))
+    return sorted(name for name in names if name not in listed_names)

@@ -18,42 +18,51 @@ from streamlog.tools.cluster_file.layout import TopicLayout
 
 
 def topic_steps(
-    admin: Admin, name: str, present: TopicLayout | None, wanted: TopicLayout
+    admin: Admin, name: str, current_topic: TopicLayout | None, desired_topic: TopicLayout
 ) -> Iterator[PlanStep]:
     """Yield the steps that create the topic, or that make it match its definition."""
-    if present is None:
-        yield _creation_step(admin, name, wanted)
+    if current_topic is None:
+        yield _creation_step(admin, name, desired_topic)
         return
-    alter = partial(LayoutChange, "alter", "topic", name, wanted.line)
-    if differences := setting_differences(TOPIC_SETTINGS, present.settings, wanted.settings):
-        keys = [each.name for each in differences]
-        config = {key: wanted.settings[key] for key in keys if key in wanted.settings}
-        unset = [key for key in keys if key not in config]
-        before, after = (TopicConfig.from_stored(each.settings) for each in (present, wanted))
+    alter = partial(LayoutChange, "alter", "topic", name, desired_topic.line)
+    if differences := setting_differences(
+        TOPIC_SETTINGS, current_topic.settings, desired_topic.settings
+    ):
+        keys = [difference.name for difference in differences]
+        config = {key: desired_topic.settings[key] for key in keys if key in desired_topic.settings}
+        keys_to_unset = [key for key in keys if key not in config]
+        old_config, new_config = (
+            TopicConfig.from_stored(topic.settings) for topic in (current_topic, desired_topic)
+        )
         change = alter(
             differences,
-            list(_possible_record_losses(before, after)),
+            list(_possible_record_losses(old_config, new_config)),
             _missing_unit_warnings(differences),
         )
         yield _step_with_dry_run(
-            change, partial(admin.alter_topic, name, config=config, unset=unset)
+            change, partial(admin.alter_topic, name, config=config, unset=keys_to_unset)
         )
-    if (replicas := wanted.replication_factor) not in (0, present.replication_factor):
+    if (replica_count := desired_topic.replication_factor) not in (
+        0,
+        current_topic.replication_factor,
+    ):
         warning = "the records are copied to the new replicas in the background"
-        if replicas < present.replication_factor:
+        if replica_count < current_topic.replication_factor:
             warning = "replicas are removed, so fewer copies protect the records"
-        difference = FieldChange("replication_factor", present.replication_factor, replicas)
+        difference = FieldChange(
+            "replication_factor", current_topic.replication_factor, replica_count
+        )
         change = alter([difference], warnings=[warning])
-        yield _step_with_dry_run(change, partial(admin.set_replication_factor, name, replicas))
-    if (count := wanted.partitions) not in (0, present.partitions):
-        differences = [FieldChange("partitions", present.partitions, count)]
-        if count > present.partitions:
+        yield _step_with_dry_run(change, partial(admin.set_replication_factor, name, replica_count))
+    if (partition_count := desired_topic.partitions) not in (0, current_topic.partitions):
+        differences = [FieldChange("partitions", current_topic.partitions, partition_count)]
+        if partition_count > current_topic.partitions:
             warning = "keys will map to other partitions, and partitions cannot be removed again"
             change = alter(differences, warnings=[warning])
         else:
-            why = f"partitions is {count}, but it has {present.partitions}, and none can be removed"
-            change = alter(differences, obstacle=why)
-        yield _step_with_dry_run(change, partial(admin.add_partitions, name, count))
+            obstacle = f"partitions is {partition_count}, but it has {current_topic.partitions}, and none can be removed"
+            change = alter(differences, obstacle=obstacle)
+        yield _step_with_dry_run(change, partial(admin.add_partitions, name, partition_count))
 
 
 def _creation_step(admin: Admin, name: str, topic: TopicLayout) -> PlanStep:
@@ -79,30 +88,34 @@ def _step_with_dry_run(change: LayoutChange, call: Callable[..., Awaitable[objec
     return PlanStep([change], call, partial(call, validate_only=True))
 
 
-def _possible_record_losses(before: TopicConfig, after: TopicConfig) -> Iterator[str]:
+def _possible_record_losses(old_config: TopicConfig, new_config: TopicConfig) -> Iterator[str]:
     """Yield the ways in which the new settings remove records that the old ones kept."""
-    if _is_lower_limit(age_ms := after.effective_retention_ms, before.effective_retention_ms):
+    if _is_lower_limit(
+        age_ms := new_config.effective_retention_ms, old_config.effective_retention_ms
+    ):
         yield f"records older than {format_quantity(age_ms, 'ms')} will be deleted"
-    if _is_lower_limit(size := after.effective_retention_bytes, before.effective_retention_bytes):
-        yield f"records beyond {format_quantity(size, 'bytes')} per partition will be deleted"
-    if after.is_compacted and not before.is_compacted:
+    if _is_lower_limit(
+        size_bytes := new_config.effective_retention_bytes, old_config.effective_retention_bytes
+    ):
+        yield f"records beyond {format_quantity(size_bytes, 'bytes')} per partition will be deleted"
+    if new_config.is_compacted and not old_config.is_compacted:
         yield "compaction will keep only the latest record of each key"
-    elif after.is_compacted:
-        if after.min_compaction_lag_ms < before.min_compaction_lag_ms:
+    elif new_config.is_compacted:
+        if new_config.min_compaction_lag_ms < old_config.min_compaction_lag_ms:
             yield "compaction will remove the earlier records of a key sooner"
-        if after.delete_retention_ms < before.delete_retention_ms:
+        if new_config.delete_retention_ms < old_config.delete_retention_ms:
             yield "compaction will remove tombstones sooner"
 
 
-def _is_lower_limit(limit: int, other: int) -> bool:
-    return limit != UNLIMITED and (other == UNLIMITED or limit < other)
+def _is_lower_limit(limit: int, other_limit: int) -> bool:
+    return limit != UNLIMITED and (other_limit == UNLIMITED or limit < other_limit)
 
 
 def _missing_unit_warnings(differences: Sequence[FieldChange]) -> list[str]:
     """Return a warning for each retention limit that is so small that its unit was probably forgotten."""
-    examples = {"retention.ms": "d", "retention.bytes": "GiB"}
+    example_units = {"retention.ms": "d", "retention.bytes": "GiB"}
     return [
-        f"records will be deleted almost at once; did you mean {each.after}{examples[each.name]}?"
-        for each in differences
-        if each.name in examples and 0 < each.after < 1_000
+        f"records will be deleted almost at once; did you mean {change.after}{example_units[change.name]}?"
+        for change in differences
+        if change.name in example_units and 0 < change.after < 1_000
     ]

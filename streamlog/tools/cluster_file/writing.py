@@ -61,18 +61,22 @@ def json_text(layout: ClusterLayout) -> str:
 
 
 def _layout_document(layout: ClusterLayout, *, units: bool) -> dict[str, Any]:
-    def own(named: Mapping[str, Any]) -> list[tuple[str, Any]]:
-        return sorted(each for each in named.items() if not each[0].startswith(MANAGED_PREFIXES))
+    def own(layouts_by_name: Mapping[str, Any]) -> list[tuple[str, Any]]:
+        return sorted(
+            name_and_layout
+            for name_and_layout in layouts_by_name.items()
+            if not name_and_layout[0].startswith(MANAGED_PREFIXES)
+        )
 
-    access = sorted(layout.access, key=lambda each: each.key)
+    access = sorted(layout.access, key=lambda entry: entry.key)
     sections = {
-        "topics": {name: _topic_fields(each, units=units) for name, each in own(layout.topics)},
-        "queues": {name: _queue_fields(each, units=units) for name, each in own(layout.queues)},
-        "acls": _acl_entries([each for each in access if isinstance(each, Acl)]),
+        "topics": {name: _topic_fields(topic, units=units) for name, topic in own(layout.topics)},
+        "queues": {name: _queue_fields(queue, units=units) for name, queue in own(layout.queues)},
+        "acls": _acl_entries([entry for entry in access if isinstance(entry, Acl)]),
         "quotas": {
-            each.user: _quota_fields(each, units=units)
-            for each in access
-            if isinstance(each, Quota)
+            entry.user: _quota_fields(entry, units=units)
+            for entry in access
+            if isinstance(entry, Quota)
         },
     }
     return {name: sections[name] for name in SECTIONS if name in layout.sections}
@@ -94,9 +98,9 @@ def _queue_fields(queue: QueueLayout, *, units: bool) -> dict[str, Any]:
         **queue.settings,
     }  # Leaving it out would mean NAME.dlq.
     return _non_empty_fields(
-        bindings=[binding_fields(each) for each in queue.bindings],
+        bindings=[binding_fields(binding) for binding in queue.bindings],
         settings=_setting_fields(settings, QUEUE_SETTINGS, units=units),
-        labels=dict(redacted_label(*each) for each in sorted(queue.labels.items())),
+        labels=dict(redacted_label(*label) for label in sorted(queue.labels.items())),
     )
 
 
@@ -116,13 +120,13 @@ def _quota_fields(quota: Quota, *, units: bool) -> dict[str, Any]:
 
 
 def _setting_fields(
-    settings: Mapping[str, str], known: Mapping[str, Setting[Any]], *, units: bool
+    settings: Mapping[str, str], definitions: Mapping[str, Setting[Any]], *, units: bool
 ) -> dict[str, Any]:
     """Convert settings from their stored strings to numbers, booleans and text for a cluster file."""
     fields = {}
     for key, text in sorted(settings.items()):
-        shown = format_for_display(known, key, text) if units else text
-        fields[key] = known[key].parse(text) if shown == text else shown
+        display_text = format_for_display(definitions, key, text) if units else text
+        fields[key] = definitions[key].parse(text) if display_text == text else display_text
     return fields
 
 
@@ -142,18 +146,18 @@ def _condition_fields(condition: HeaderCondition) -> dict[str, Any]:
 
 def _acl_entries(acls: list[Acl]) -> list[dict[str, Any]]:
     """Return the ACLs as entries of a cluster file, merging those that differ only in operation."""
-    operations: dict[Acl, list[str]] = {}
+    operations_by_acl: dict[Acl, list[str]] = {}
     for acl in acls:
-        shared = replace(acl, operation=Operation.ALL)
-        operations.setdefault(shared, []).append(acl.operation.name.lower())
+        merged_acl = replace(acl, operation=Operation.ALL)
+        operations_by_acl.setdefault(merged_acl, []).append(acl.operation.name.lower())
     return [
         {
             "principal": acl.principal,
-            "deny" if acl.deny else "allow": tuple(operations[acl]),
+            "deny" if acl.deny else "allow": tuple(operations_by_acl[acl]),
             acl.resource_type.name.lower(): acl.resource_type is ResourceType.CLUSTER or acl.name,
             **_non_empty_fields(prefix=acl.prefixed),
         }
-        for acl in sorted(operations, key=lambda each: (each.principal, each.key))
+        for acl in sorted(operations_by_acl, key=lambda acl: (acl.principal, acl.key))
     ]
 
 

@@ -62,13 +62,17 @@ class YamlValue:
     """The key under which the value stands, for error messages."""
     is_null: bool = False
 
-    def refusal(self, allowed: str) -> InvalidClusterFile:
-        """Return an InvalidFile error that quotes this value, and asks for the `allowed` kind instead."""
+    def refusal(self, allowed_description: str) -> InvalidClusterFile:
+        """Return an InvalidFile error that quotes this value, and asks for the `allowed_description` kind instead."""
         if isinstance(self.content, str):
-            shown = repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
+            value_description = (
+                repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
+            )
         else:
-            shown = "a list" if isinstance(self.content, list) else "a mapping"
-        return InvalidClusterFile(self.line, f"{self.name} is {shown}; give {allowed}")
+            value_description = "a list" if isinstance(self.content, list) else "a mapping"
+        return InvalidClusterFile(
+            self.line, f"{self.name} is {value_description}; give {allowed_description}"
+        )
 
     def text(self) -> str:
         """Return a scalar as it was written."""
@@ -89,7 +93,7 @@ class YamlValue:
     def elements(self) -> list[YamlValue]:
         """Return the elements of a list. A single value counts as a list of one."""
         if isinstance(self.content, list):
-            return [replace(each, name=f"an entry of {self.name}") for each in self.content]
+            return [replace(element, name=f"an entry of {self.name}") for element in self.content]
         return [] if self.is_null else [self]
 
     def mapping(self) -> dict[str, YamlValue]:
@@ -100,14 +104,18 @@ class YamlValue:
             return {}
         raise self.refusal("a mapping, with one 'name: value' per line")
 
-    def fields(self, *known: str, required: Sequence[str] = ()) -> dict[str, YamlValue]:
+    def fields(self, *optional_names: str, required: Sequence[str] = ()) -> dict[str, YamlValue]:
         """Return a mapping's entries. Raises InvalidFile for an unknown or a missing key."""
         entries = self.mapping()
-        names = (*required, *known)
+        names = (*required, *optional_names)
         for key, value in entries.items():
             if key not in names:
-                near = similar_names(key[:100], names)
-                hint = f"did you mean {near[0]}?" if near else f"its fields are {', '.join(names)}"
+                suggestions = similar_names(key[:100], names)
+                hint = (
+                    f"did you mean {suggestions[0]}?"
+                    if suggestions
+                    else f"its fields are {', '.join(names)}"
+                )
                 raise InvalidClusterFile(
                     value.line, f"{self.name} has no field {key[:100]!r}; {hint}"
                 )
@@ -124,23 +132,32 @@ MISSING: Final = YamlValue(1, "", is_null=True)
 def read_yaml(text: str) -> YamlValue:
     """Parse a text that contains at most one YAML document. Raises InvalidFile."""
     if re.match(r'\s*\{\s*"', text):
-        text = _JSON_ESCAPE.sub(lambda m: json.loads(f'"{m[0]}"') if m[1] else m[0], text)
-    if control := yaml.reader.Reader.NON_PRINTABLE.search(text):
-        line = text.count("\n", 0, control.start()) + 1
-        raise InvalidClusterFile(line, f"YAML does not allow the character {control[0]!a}")
+        text = _JSON_ESCAPE.sub(
+            lambda match: json.loads(f'"{match[0]}"') if match[1] else match[0], text
+        )
+    if control_match := yaml.reader.Reader.NON_PRINTABLE.search(text):
+        line = text.count("\n", 0, control_match.start()) + 1
+        raise InvalidClusterFile(line, f"YAML does not allow the character {control_match[0]!a}")
     try:
         return _YamlValueBuilder(yaml.parse(text, _LOADER)).read_document()
     except yaml.MarkedYAMLError as error:
         lines = text.rstrip("\n").split("\n")
-        index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
-        problem = f"{redact_and_truncate(lines[index], 100)!r} is not valid YAML: {error.problem}"
-        if error.context_mark and error.context_mark.line != index:
-            problem += f" {error.context} from line {error.context_mark.line + 1}"
-        near = "\n".join(lines[max(0, index - 1) : index + 1])
-        advice = next(
-            (f"; {fix}" for form, fix in _SYNTAX_ERROR_HINTS if re.search(f"(?m){form}", near)), ""
+        line_index = min(error.problem_mark.line if error.problem_mark else 0, len(lines) - 1)
+        problem = (
+            f"{redact_and_truncate(lines[line_index], 100)!r} is not valid YAML: {error.problem}"
         )
-        raise InvalidClusterFile(index + 1, problem + advice) from None
+        if error.context_mark and error.context_mark.line != line_index:
+            problem += f" {error.context} from line {error.context_mark.line + 1}"
+        nearby_text = "\n".join(lines[max(0, line_index - 1) : line_index + 1])
+        advice = next(
+            (
+                f"; {fix}"
+                for pattern, fix in _SYNTAX_ERROR_HINTS
+                if re.search(f"(?m){pattern}", nearby_text)
+            ),
+            "",
+        )
+        raise InvalidClusterFile(line_index + 1, problem + advice) from None
 
 
 class _YamlValueBuilder:
@@ -155,25 +172,25 @@ class _YamlValueBuilder:
         """
 
     def read_document(self) -> YamlValue:
-        found = MISSING
+        document = MISSING
         for event in self._events:
             if (
                 isinstance(event, yaml.NodeEvent)
                 and not (value := self._read_value(event, 0)).is_null
             ):
-                if not found.is_null:
+                if not document.is_null:
                     raise InvalidClusterFile(value.line, "a second document begins; remove the ---")
-                found = value
-        return found
+                document = value
+        return document
 
     def _read_value(self, event: Any, depth: int) -> YamlValue:
         line = event.start_mark.line + 1
-        before = self._expanded_character_count
+        initial_character_count = self._expanded_character_count
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
                 raise InvalidClusterFile(line, f"the alias *{event.anchor} has no anchor before it")
-            value, characters = self._anchors[event.anchor]
-            self._count_against_size_limit(line, characters)
+            value, character_count = self._anchors[event.anchor]
+            self._count_against_size_limit(line, character_count)
             return value
         if event.tag is not None:
             raise InvalidClusterFile(
@@ -193,7 +210,10 @@ class _YamlValueBuilder:
             if not event.style and _WORD_PROCESSOR_CHARACTERS.search(event.value):
                 raise replace(value, name="a value").refusal("straight quotes and ordinary spaces")
         if event.anchor is not None:
-            self._anchors[event.anchor] = value, self._expanded_character_count - before
+            self._anchors[event.anchor] = (
+                value,
+                self._expanded_character_count - initial_character_count,
+            )
         return value
 
     def _read_children(self, depth: int) -> Iterator[YamlValue]:
@@ -220,7 +240,7 @@ def _build_mapping(keys_and_values: Iterator[YamlValue]) -> dict[str, YamlValue]
             )
         entries[name] = YamlValue(key.line, value.content, name[:255], value.is_null)
     if "<<" in entries and not isinstance(entries["<<"].content, str):
-        for merged in entries.pop("<<").elements():
-            for name, value in merged.mapping().items():
+        for merge_source in entries.pop("<<").elements():
+            for name, value in merge_source.mapping().items():
                 entries.setdefault(name, value)
     return entries

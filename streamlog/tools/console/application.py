@@ -149,87 +149,99 @@ class Console:
         return await self._handle_page_request(request, prefix, path)
 
     async def _handle_page_request(self, request: Request, prefix: str, path: str) -> Response:
-        sent = request.cookies.get(self._cookie_name(prefix), "")
-        cookie = sent or new_cookie()
+        request_cookie = request.cookies.get(self._cookie_name(prefix), "")
+        cookie = request_cookie or new_cookie()
         session = await self._sessions.of(cookie)
         query = RequestFields(request.query_params)
-        shown = {
+        template_context = {
             "token": self._cross_site_guard.csrf_token_for(cookie),
             "read_only": self._read_only,
             "is_logged_in": session is not self._sessions.anonymous,
             "notice": session.confirmations.take(query["done"]),
         }
-        caller = Requester(session.account or self.proxy.visitor_address(request), sent)
-        visit = PageVisit(path, query, session, shown, caller, self._record_read_limiter, prefix)
+        caller = Requester(session.account or self.proxy.visitor_address(request), request_cookie)
+        page_request = PageVisit(
+            path, query, session, template_context, caller, self._record_read_limiter, prefix
+        )
         try:
             async with self._request_limiter.acquire(caller):
-                response = await self._route(request, visit, cookie)
+                response = await self._route(request, page_request, cookie)
         except AuthenticationFailed:
             await self._sessions.log_out(cookie)
-            response = RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
+            response = RedirectResponse(page_request.url(LOGIN, next=page_request.here()), 303)
         except EXPECTED_ERRORS as error:
             status = _http_status_of(error)
-            response = visit.page(
+            response = page_request.page(
                 "error.html", title=ERROR_TITLES[status], failure=error, status=status
             )
             response.status_code = status
-        if not sent:
+        if not request_cookie:
             self._set_cookie(request, response, prefix, cookie)
         response.headers.update(SECURITY_HEADERS)
         return response
 
-    async def _route(self, request: Request, visit: PageVisit, cookie: str) -> Response:
+    async def _route(self, request: Request, page_request: PageVisit, cookie: str) -> Response:
         is_post = request.method == "POST"
         if is_post:
-            visit.form = await _read_form(request)
-            if not self._cross_site_guard.is_own_form(request.headers, cookie, visit.form["token"]):
+            page_request.form = await _read_form(request)
+            if not self._cross_site_guard.is_own_form(
+                request.headers, cookie, page_request.form["token"]
+            ):
                 raise RequestRefused(
                     403,
                     "this form came from another site, or was opened before the console started, so"
                     " nothing was done. Reload the page. If this persists behind a proxy, start the"
                     " console with --public-url.",
                 )
-        if visit.path == LOGIN:
+        if page_request.path == LOGIN:
             return (
-                await self._log_in(request, visit, cookie) if is_post else visit.page("login.html")
+                await self._log_in(request, page_request, cookie)
+                if is_post
+                else page_request.page("login.html")
             )
-        if visit.path == LOGOUT and is_post:
+        if page_request.path == LOGOUT and is_post:
             await self._sessions.log_out(cookie)
-            return RedirectResponse(visit.url(LOGIN), 303)
+            return RedirectResponse(page_request.url(LOGIN), 303)
         if is_post and self._read_only:
             raise RequestRefused(403, "this console is read-only; nothing was done")
-        if (page := PAGES.get(visit.path)) is None:
-            raise RequestRefused(404, f"there is no page {visit.path}")
+        if (page := PAGES.get(page_request.path)) is None:
+            raise RequestRefused(404, f"there is no page {page_request.path}")
         # Check the login on every request, so that a revoked user cannot see cached surveys.
-        visit.shown["identity"] = identity = await visit.admin.who_am_i()
+        page_request.shown["identity"] = identity = await page_request.admin.who_am_i()
         if self._requires_login and not identity.principal.startswith(USER_PREFIX):
             if identity.authentication != "off":
-                return RedirectResponse(visit.url(LOGIN, next=visit.here()), 303)
+                return RedirectResponse(page_request.url(LOGIN, next=page_request.here()), 303)
             raise RequestRefused(
                 403,
                 "the cluster has no logins, so any visitor of this console could do anything."
                 " Secure the cluster, or start the console on loopback or with --insecure.",
             )
-        return await _run_form_action(page, visit) if is_post else await page.show(visit)
+        return (
+            await _run_form_action(page, page_request) if is_post else await page.show(page_request)
+        )
 
-    async def _log_in(self, request: Request, visit: PageVisit, cookie: str) -> Response:
-        form = visit.form
+    async def _log_in(self, request: Request, page_request: PageVisit, cookie: str) -> Response:
+        form = page_request.form
         address = self.proxy.visitor_address(request)
         try:
             async with self._login_limiter.acquire(Requester(address, cookie)):
-                new = await self._sessions.log_in(
+                session_cookie = await self._sessions.log_in(
                     form["user"], form["password"], form["key"], address
                 )
         except (ClientError, TooBusy, ValueError) as error:
-            response = visit.page("login.html", refusal=error)
+            response = page_request.page("login.html", refusal=error)
             response.status_code = _http_status_of(error)
             return response
         await self._sessions.log_out(cookie)
-        wanted, mark, fields = visit.query["next"].partition("?")
-        path = without_prefix(wanted, visit.prefix)
-        target = visit.url(path) + mark + fields if path in PAGES else visit.url("/")
+        next_path, separator, query_string = page_request.query["next"].partition("?")
+        path = without_prefix(next_path, page_request.prefix)
+        target = (
+            page_request.url(path) + separator + query_string
+            if path in PAGES
+            else page_request.url("/")
+        )
         response = RedirectResponse(target, 303)
-        self._set_cookie(request, response, visit.prefix, new)
+        self._set_cookie(request, response, page_request.prefix, session_cookie)
         return response
 
     def _cookie_name(self, prefix: str) -> str:
@@ -250,19 +262,19 @@ class Console:
         )
 
 
-async def _run_form_action(page: PageHandlers, visit: PageVisit) -> Response:
+async def _run_form_action(page: PageHandlers, page_request: PageVisit) -> Response:
     """Run the action that a posted form names. If it fails, show the page again with the error."""
-    if (action := page.actions.get(visit.form["action"])) is None:
-        raise RequestRefused(400, f"this page has no action {visit.form['action']!r}")
+    if (action := page.actions.get(page_request.form["action"])) is None:
+        raise RequestRefused(400, f"this page has no action {page_request.form['action']!r}")
     try:
-        return await action(visit)
+        return await action(page_request)
     except EXPECTED_ERRORS as error:
-        visit.shown["error"] = error
-        response = await page.show(visit)
+        page_request.shown["error"] = error
+        response = await page.show(page_request)
         response.status_code = _http_status_of(error)
         return response
     finally:
-        visit.session.surveys.invalidate(visit.caller)
+        page_request.session.surveys.invalidate(page_request.caller)
 
 
 async def _read_form(request: Request) -> RequestFields:

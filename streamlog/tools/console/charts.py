@@ -27,10 +27,16 @@ class ChartScale:
 
     def axis_top_for(self, value: float) -> float:
         """Return a round maximum for the y axis that is at least `value`, and whose half is round too."""
-        unit = max((each for each in self.units if each <= value), default=1)
-        count = max(value / unit, 2)
-        power = 10.0 ** math.floor(math.log10(count))
-        return unit * next(power * n for n in (1, 2, 3, 4, 6, 8, 10) if power * n >= count)
+        unit = max(
+            (candidate_unit for candidate_unit in self.units if candidate_unit <= value), default=1
+        )
+        value_in_units = max(value / unit, 2)
+        power = 10.0 ** math.floor(math.log10(value_in_units))
+        return unit * next(
+            power * multiplier
+            for multiplier in (1, 2, 3, 4, 6, 8, 10)
+            if power * multiplier >= value_in_units
+        )
 
 
 COUNT_SCALE: Final = ChartScale(compact_number_text)
@@ -65,15 +71,15 @@ class Chart:
 
 
 def combine_series(
-    history: Iterable[Series], name: str, how: Callable[[list[float]], float] = sum
+    history: Iterable[Series], name: str, aggregate: Callable[[list[float]], float] = sum
 ) -> Points:
-    """Merge all nodes' time series of one metric. `how` combines the values that share a timestamp."""
-    by_time: dict[int, list[float]] = {}
+    """Merge all nodes' time series of one metric. `aggregate` combines the values that share a timestamp."""
+    values_by_time: dict[int, list[float]] = {}
     for series in history:
         if series.name == name:
             for at_ms, value in series.points:
-                by_time.setdefault(at_ms, []).append(value)
-    return {at_ms: how(by_time[at_ms]) for at_ms in sorted(by_time)}
+                values_by_time.setdefault(at_ms, []).append(value)
+    return {at_ms: aggregate(values_by_time[at_ms]) for at_ms in sorted(values_by_time)}
 
 
 def latest_value(points: Points) -> float | None:
@@ -88,21 +94,30 @@ def build_chart(series: Mapping[str, Points], scale: ChartScale) -> Chart | None
         return None
     end_ms = max(times)
     steps = range(min(*times, end_ms - SPAN_MS_MIN), end_ms + 1, STEP_MS)
-    top = scale.axis_top_for(max(value for points in series.values() for value in points.values()))
-    lines = [_build_line(label, points, steps, top, scale.form) for label, points in series.items()]
-    return Chart(lines, steps.start, end_ms, top, scale.form)
+    axis_max = scale.axis_top_for(
+        max(value for points in series.values() for value in points.values())
+    )
+    lines = [
+        _build_line(label, points, steps, axis_max, scale.form) for label, points in series.items()
+    ]
+    return Chart(lines, steps.start, end_ms, axis_max, scale.form)
 
 
 def _build_line(
-    label: str, points: Points, steps: range, top: float, form: Callable[[float], str]
+    label: str, points: Points, steps: range, axis_max: float, format_value: Callable[[float], str]
 ) -> ChartLine:
     runs: list[list[tuple[float, float]]] = []
     for index, at_ms in enumerate(steps):
         if at_ms in points:
             if at_ms - STEP_MS not in points:
                 runs.append([])
-            runs[-1].append((WIDTH * index / (len(steps) - 1), HEIGHT * (1 - points[at_ms] / top)))
-    paths = ["M" + " ".join(f"{x:.0f},{y:.1f}" for x, y in run) + "h0" for run in runs]
+            runs[-1].append(
+                (WIDTH * index / (len(steps) - 1), HEIGHT * (1 - points[at_ms] / axis_max))
+            )
+    paths = [
+        "M" + " ".join(f"{point_x:.0f},{point_y:.1f}" for point_x, point_y in run) + "h0"
+        for run in runs
+    ]
     areas = (f"{path}V{HEIGHT}H{run[0][0]:.0f}Z" for path, run in zip(paths, runs, strict=True))
-    values = [form(points[at_ms]) if at_ms in points else "–" for at_ms in steps]
+    values = [format_value(points[at_ms]) if at_ms in points else "–" for at_ms in steps]
     return ChartLine(label, "".join(paths), "".join(areas), latest_value(points), values)

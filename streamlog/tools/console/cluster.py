@@ -68,20 +68,20 @@ def lag_sort_key(lag: ConsumerGroupLag | None) -> tuple[float, int]:
     return (0, 0) if lag is None else (-(lag.seconds or 0), -(lag.records or 0))
 
 
-async def query_storage_totals(visit: PageVisit) -> BackgroundQuery[ClusterStorage]:
+async def query_storage_totals(page_request: PageVisit) -> BackgroundQuery[ClusterStorage]:
     """Return the cached background query for the storage totals of nodes and topics.
 
     It needs the permission to describe the cluster.
     """
-    return await visit.survey("storage", lambda: _collect_storage(visit.admin))
+    return await page_request.survey("storage", lambda: _collect_storage(page_request.admin))
 
 
-async def query_group_lags(visit: PageVisit) -> BackgroundQuery[dict[str, ConsumerGroupLag]]:
+async def query_group_lags(page_request: PageVisit) -> BackgroundQuery[dict[str, ConsumerGroupLag]]:
     """Return the cached background query for each consumer group's lag.
 
     Its result omits the groups whose coordinator does not answer.
     """
-    return await visit.survey("lags", lambda: _collect_lags(visit.admin))
+    return await page_request.survey("lags", lambda: _collect_lags(page_request.admin))
 
 
 def traffic_charts(history: Sequence[Series]) -> dict[str, Chart | None]:
@@ -103,35 +103,37 @@ async def _collect_storage(admin: Admin) -> ClusterStorage:
 
     nodes = (await admin.describe_cluster()).nodes
     storage = ClusterStorage()
-    reports = await asyncio.gather(*(of_node(n.address) for n in nodes if n.live))
+    reports = await asyncio.gather(*(of_node(node.address) for node in nodes if node.live))
     for report in filter(None, reports):
         storage.free_bytes[report.node_id] = report.disk_free_bytes
         for replica in report.replicas:
-            for stored in (storage.nodes[report.node_id], storage.topics[replica.topic]):
-                stored.size_bytes += replica.size_bytes
-                stored.replicas += 1
+            for totals in (storage.nodes[report.node_id], storage.topics[replica.topic]):
+                totals.size_bytes += replica.size_bytes
+                totals.replicas += 1
                 if replica.role == "leader":
-                    stored.leaders += 1
-                    stored.remote_bytes += replica.tier.remote_bytes if replica.tier else 0
+                    totals.leaders += 1
+                    totals.remote_bytes += replica.tier.remote_bytes if replica.tier else 0
                     # Without dense offsets, offset 0 is a control batch in every partition.
-                    first = max(0 if replica.dense_offsets else 1, replica.start_offset)
-                    stored.is_exact &= has_exact_record_counts([replica])
-                    stored.offsets += max(0, replica.committed_end_offset - first)
+                    first_record_offset = max(
+                        0 if replica.dense_offsets else 1, replica.start_offset
+                    )
+                    totals.is_exact &= has_exact_record_counts([replica])
+                    totals.offsets += max(0, replica.committed_end_offset - first_record_offset)
     return storage
 
 
 async def _collect_lags(admin: Admin) -> dict[str, ConsumerGroupLag]:
-    listed = iter(await admin.list_groups())
+    group_summaries = iter(await admin.list_groups())
     lags = {}
 
     async def describe() -> None:
-        for each in listed:
+        for summary in group_summaries:
             with suppress(ClientError):
-                group = await admin.describe_group(each.name)
+                group = await admin.describe_group(summary.name)
                 topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
                 state = group_badge(group, current_stall(group))
-                lags[each.name] = ConsumerGroupLag(
-                    each.name,
+                lags[summary.name] = ConsumerGroupLag(
+                    summary.name,
                     group.lag_records,
                     group.lag_seconds,
                     topics,

@@ -92,29 +92,39 @@ class RecordDecoder:
 
         `work` may call `content` and `contains` for the record's key and value.
         """
-        headed = [data for r in records for data in (r.key, r.value) if data and not data[0]]
-        if not headed:
+        schema_framed_values = [
+            data
+            for record in records
+            for data in (record.key, record.value)
+            if data and not data[0]
+        ]
+        if not schema_framed_values:
             return list(map(work, records))
-        await self._decoder.load(headed)
+        await self._decoder.load(schema_framed_values)
         results: list[ResultT] = []
-        pending = map(work, records)
+        pending_results = map(work, records)
         while len(results) < len(records):
-            results += await asyncio.to_thread(_run_time_slice, pending)
+            results += await asyncio.to_thread(_run_time_slice, pending_results)
         return results
 
     async def previews(self, records: Sequence[HasKeyAndValue]) -> list[KeyValuePreview]:
         """Return a one-line preview of each record's decoded key and value, for a table of records."""
         return await self.each(
             records,
-            lambda r: KeyValuePreview(self.content(r.key).preview, self.content(r.value).preview),
+            lambda record: KeyValuePreview(
+                self.content(record.key).preview, self.content(record.value).preview
+            ),
         )
 
     async def opened(self, record: ConsumerRecord) -> DecodedRecord:
         """Decode the key and the value of one record."""
-        (opened,) = await self.each(
-            [record], lambda r: DecodedRecord(r, self.content(r.key), self.content(r.value))
+        (decoded_record,) = await self.each(
+            [record],
+            lambda raw_record: DecodedRecord(
+                raw_record, self.content(raw_record.key), self.content(raw_record.value)
+            ),
         )
-        return opened
+        return decoded_record
 
     def contains(self, data: bytes | None, part: bytes) -> bool:
         """Return whether the stored bytes or the decoded text contain `part`."""
@@ -137,14 +147,14 @@ class RecordDecoder:
         return DecodedContent(data, problem=outcome.problem)
 
 
-def _run_time_slice(pending: Iterator[ResultT]) -> list[ResultT]:
+def _run_time_slice(pending_results: Iterator[ResultT]) -> list[ResultT]:
     """Take results from the iterator for about TIME_SLICE_S, and return them.
 
     Working in short slices lets a cancelled request free its thread soon.
     """
     results = []
     end_s = time.monotonic() + TIME_SLICE_S
-    for result in pending:
+    for result in pending_results:
         results.append(result)
         if time.monotonic() > end_s:
             break

@@ -102,6 +102,6 @@ def key_to_evict(owners: Mapping[KeyT, Requester]) -> KeyT:
     """
     ((account, _),) = Counter(owner.account for owner in owners.values()).most_common(1)
     ((caller, _),) = Counter(
-        each for each in owners.values() if each.account == account
+        owner for owner in owners.values() if owner.account == account
     ).most_common(1)
     return next(key for key, owner in owners.items() if owner == caller)

@@ -34,13 +34,15 @@ def group_badge(group: GroupDescription, stall: GroupStall) -> GroupBadge:
     if group.phase is GroupPhase.STABLE:
         if stall.holdings or any(member.idle_ms >= SLOW_MS for member in group.members):
             return GroupBadge("slow", "warning")
-        if behind := [each for each in group.partitions if (each.lag_seconds or 0) >= BEHIND_S]:
-            if all(each.held_by_transaction for each in behind):
+        if lagging_partitions := [
+            partition for partition in group.partitions if (partition.lag_seconds or 0) >= BEHIND_S
+        ]:
+            if all(partition.held_by_transaction for partition in lagging_partitions):
                 return GroupBadge("held up", "warning")
             return GroupBadge("behind", "warning")
         if group.findings or not all(member.connected for member in group.members):
             return GroupBadge("degraded", "warning")
-        if any(each.end_offset is None for each in group.partitions):
+        if any(partition.end_offset is None for partition in group.partitions):
             return GroupBadge(
                 group.phase.value, ""
             )  # A leader did not answer, so lag may be hidden.

@@ -53,11 +53,13 @@ class CrossSiteGuard:
     def is_own_form(self, headers: Headers, cookie: str, token: str) -> bool:
         """Return whether a form comes from a page that the console served to this visitor."""
         if (site := headers.get("sec-fetch-site")) is not None:
-            is_own = site == "same-origin"
+            is_same_origin = site == "same-origin"
         else:  # Browsers send that header only to HTTPS and loopback.
             origin = headers.get("origin")
             # A page of another site cannot make a browser send X-Forwarded-Host.
-            forwarded = headers.get("x-forwarded-host", "").partition(",")[0]
-            hosts = filter(None, (headers.get("host"), forwarded, self._public_host))
-            is_own = origin is None or origin.partition("://")[2] in hosts
-        return is_own and hmac.compare_digest(token.encode(), self.csrf_token_for(cookie).encode())
+            forwarded_host = headers.get("x-forwarded-host", "").partition(",")[0]
+            hosts = filter(None, (headers.get("host"), forwarded_host, self._public_host))
+            is_same_origin = origin is None or origin.partition("://")[2] in hosts
+        return is_same_origin and hmac.compare_digest(
+            token.encode(), self.csrf_token_for(cookie).encode()
+        )

@@ -39,16 +39,16 @@ class ProxySettings:
 
     def __init__(self, public_url: str, trusted: Iterable[str], own_paths: Iterable[str]) -> None:
         self._console_paths = tuple(own_paths)
-        self._trusted_networks = [_parse_network(each) for each in (*_LOOPBACK, *trusted)]
+        self._trusted_networks = [_parse_network(network) for network in (*_LOOPBACK, *trusted)]
         self.scheme = self.host_name = self.host = ""
         """The parts of the public URL. `host` has the port, as a browser's Origin does."""
         path = public_url
-        if found := _URL.match(public_url):
-            self.scheme = found["scheme"].lower()
-            self.host_name = found["name"].lower()
-            has_port = found["port"] not in (None, _DEFAULT_PORTS[self.scheme])
-            self.host = f"{self.host_name}:{found['port']}" if has_port else self.host_name
-            path = public_url[found.end() :]
+        if url_match := _URL.match(public_url):
+            self.scheme = url_match["scheme"].lower()
+            self.host_name = url_match["name"].lower()
+            has_port = url_match["port"] not in (None, _DEFAULT_PORTS[self.scheme])
+            self.host = f"{self.host_name}:{url_match['port']}" if has_port else self.host_name
+            path = public_url[url_match.end() :]
         self.prefix = self._validate_prefix(path, f"--public-url {public_url!r}")
 
     def prefix_of(self, request: Request) -> str:
@@ -56,8 +56,10 @@ class ProxySettings:
 
         Raises ValueError for an invalid X-Forwarded-Prefix header.
         """
-        sent = request.headers.get("x-forwarded-prefix", "")
-        return self.prefix or self._validate_prefix(sent, f"X-Forwarded-Prefix {sent[:50]!r}")
+        forwarded_prefix = request.headers.get("x-forwarded-prefix", "")
+        return self.prefix or self._validate_prefix(
+            forwarded_prefix, f"X-Forwarded-Prefix {forwarded_prefix[:50]!r}"
+        )
 
     def uses_https(self, request: Request) -> bool:
         """Return whether the browser connects over HTTPS, even if a proxy terminates the TLS."""
@@ -72,31 +74,34 @@ class ProxySettings:
         An IPv6 address is reduced to its /64 network, because one user may own the whole network.
         """
         peer = request.client.host if request.client else ""
-        forwarded = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
-        found = ""
+        forwarded_addresses = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
+        visitor_network = ""
         # Each proxy appends the address of its caller, so only the end of the list is reliable.
-        for text in (peer, *reversed(forwarded)):
+        for text in (peer, *reversed(forwarded_addresses)):
             try:
                 address = ipaddress.ip_address(text.strip())
             except ValueError:
                 break
             address = getattr(address, "ipv4_mapped", None) or address
-            bits = 32 if address.version == 4 else 64
-            found = str(ipaddress.ip_network((address.packed, bits), strict=False))
+            prefix_bits = 32 if address.version == 4 else 64
+            visitor_network = str(ipaddress.ip_network((address.packed, prefix_bits), strict=False))
             if not any(address in network for network in self._trusted_networks):
                 break
-        return found
+        return visitor_network
 
-    def _validate_prefix(self, path: str, what: str) -> str:
+    def _validate_prefix(self, path: str, source_description: str) -> str:
         prefix = path.removesuffix("/")
         if len(prefix) > PREFIX_CHARACTERS_MAX or not _PREFIX.fullmatch(prefix):
             raise ValueError(
-                f"{what} is not allowed. Give a URL such as https://ops.example.com/streamlog, or a"
+                f"{source_description} is not allowed. Give a URL such as https://ops.example.com/streamlog, or a"
                 f" path such as /streamlog of up to {PREFIX_CHARACTERS_MAX} letters, digits and ._~-/"
             )
-        if prefix and any(without_prefix(each, prefix) != each for each in self._console_paths):
+        if prefix and any(
+            without_prefix(console_path, prefix) != console_path
+            for console_path in self._console_paths
+        ):
             raise ValueError(
-                f"{what} is not allowed, because the console itself has a page under {prefix}."
+                f"{source_description} is not allowed, because the console itself has a page under {prefix}."
                 " Choose another prefix, such as /streamlog"
             )
         return prefix

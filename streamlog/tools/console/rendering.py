@@ -28,8 +28,8 @@ def url(path: str, /, **fields: object) -> str:
 
 def compact_number_text(number: float) -> str:
     """Format a number in few characters, such as 0.4, 12, 1,234, 12.3k or 4.5M."""
-    for unit, letter, least in ((1e9, "G", 1e9), (1e6, "M", 1e6), (1e3, "k", 1e4)):
-        if number >= least:
+    for unit, letter, threshold in ((1e9, "G", 1e9), (1e6, "M", 1e6), (1e3, "k", 1e4)):
+        if number >= threshold:
             return f"{number / unit:.1f}".removesuffix(".0") + letter
     return f"{number:.1f}".removesuffix(".0") if number < 10 else f"{number:,.0f}"
 
@@ -42,18 +42,18 @@ def seconds_text(seconds: float) -> str:
 def timestamp_text(unix_ms: int, timespec: str = "seconds") -> str:
     """Format Unix milliseconds as a UTC time, or as "@NUMBER" if they are out of range for a date."""
     try:
-        at = EPOCH + timedelta(milliseconds=unix_ms)
+        utc_time = EPOCH + timedelta(milliseconds=unix_ms)
     except OverflowError:
         return f"@{unix_ms}"
-    return at.isoformat(" ", timespec).removesuffix("+00:00")
+    return utc_time.isoformat(" ", timespec).removesuffix("+00:00")
 
 
-def _with_dash_for_missing(form: Callable[..., str]) -> Callable[..., str]:
+def _with_dash_for_missing(formatter: Callable[..., str]) -> Callable[..., str]:
     """Wrap a formatter so that it returns a dash for a missing value."""
 
     def written(value: Any, *arguments: Any) -> str:
-        unknown = value is None or isinstance(value, jinja2.Undefined)
-        return "–" if unknown else form(value, *arguments)
+        is_missing = value is None or isinstance(value, jinja2.Undefined)
+        return "–" if is_missing else formatter(value, *arguments)
 
     return written
 

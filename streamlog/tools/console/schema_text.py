@@ -49,24 +49,28 @@ def lines_with_references(schema: SchemaDefinition) -> list[str]:
     """
     return [
         *(
-            f"// {each.name} refers to version {each.version} of {each.subject}"
-            for each in schema.references
+            f"// {reference.name} refers to version {reference.version} of {reference.subject}"
+            for reference in schema.references
         ),
         *schema_lines(schema),
     ]
 
 
-def diff_lines(old: Sequence[str], new: Sequence[str]) -> list[DiffLine]:
+def diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> list[DiffLine]:
     """Return the diff of two texts, with some lines of context, or [] if they are equal.
 
     The result is cut at LINES_MAX + 1 lines, so that the caller can tell whether it is too long to show.
     """
-    return [] if old == new else list(islice(_iter_diff_lines(old, new), LINES_MAX + 1))
+    return (
+        []
+        if old_lines == new_lines
+        else list(islice(_iter_diff_lines(old_lines, new_lines), LINES_MAX + 1))
+    )
 
 
 def _indented_json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
-    start = "  " * min(depth, INDENT_LEVELS_MAX)
-    line = f"{start}{label}{_dumps(value)}"
+    indent = "  " * min(depth, INDENT_LEVELS_MAX)
+    line = f"{indent}{label}{_dumps(value)}"
     # The top levels always break, so that each field has a line of its own in every version.
     is_outline = depth == 0 or label in ('"fields": ', '"properties": ')
     if not (value and isinstance(value, dict | list)) or (len(line) <= WIDTH and not is_outline):
@@ -74,34 +78,45 @@ def _indented_json_lines(label: str, value: Any, end: str, depth: int) -> Iterat
         return
     if isinstance(value, dict):
         brackets = "{}"
-        items = [(f"{_dumps(name)}: ", item) for name, item in value.items()]
+        children = [(f"{_dumps(name)}: ", child) for name, child in value.items()]
     else:
         brackets = "[]"
-        items = [("", item) for item in value]
-    yield f"{start}{label}{brackets[0]}"
-    for number, (name, item) in enumerate(items, 1):
-        yield from _indented_json_lines(name, item, "," * (number < len(items)), depth + 1)
-    yield f"{start}{brackets[1]}{end}"
+        children = [("", child) for child in value]
+    yield f"{indent}{label}{brackets[0]}"
+    for number, (name, child) in enumerate(children, 1):
+        yield from _indented_json_lines(name, child, "," * (number < len(children)), depth + 1)
+    yield f"{indent}{brackets[1]}{end}"
 
 
-def _iter_diff_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[DiffLine]:
+def _iter_diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> Iterator[DiffLine]:
     # A line does not count as changed if it only got a comma, because an item was added after it.
-    matcher = _BoundedMatcher(*([line.removesuffix(",") for line in lines] for lines in (old, new)))
+    matcher = _BoundedMatcher(
+        *([line.removesuffix(",") for line in lines] for lines in (old_lines, new_lines))
+    )
     shown_end = 0
     for group in matcher.get_grouped_opcodes(CONTEXT_LINES):
         if group[0][3] > shown_end:
             yield _skipped_lines_marker(group[0][3] - shown_end)
         for tag, old_start, old_end, new_start, shown_end in group:
-            olds = range(old_start, old_end)
-            news = range(new_start, shown_end)
+            old_indexes = range(old_start, old_end)
+            new_indexes = range(new_start, shown_end)
             if tag == "equal":
-                pairs = zip(olds, news, strict=True)
-                yield from (DiffLine("same", a + 1, b + 1, new[b]) for a, b in pairs)
+                index_pairs = zip(old_indexes, new_indexes, strict=True)
+                yield from (
+                    DiffLine("same", old_index + 1, new_index + 1, new_lines[new_index])
+                    for old_index, new_index in index_pairs
+                )
             else:
-                yield from (DiffLine("removed", a + 1, None, old[a]) for a in olds)
-                yield from (DiffLine("added", None, b + 1, new[b]) for b in news)
-    if len(new) > shown_end:
-        yield _skipped_lines_marker(len(new) - shown_end)
+                yield from (
+                    DiffLine("removed", old_index + 1, None, old_lines[old_index])
+                    for old_index in old_indexes
+                )
+                yield from (
+                    DiffLine("added", None, new_index + 1, new_lines[new_index])
+                    for new_index in new_indexes
+                )
+    if len(new_lines) > shown_end:
+        yield _skipped_lines_marker(len(new_lines) - shown_end)
 
 
 def _skipped_lines_marker(count: int) -> DiffLine:
@@ -127,17 +142,24 @@ class _BoundedMatcher(SequenceMatcher[str]):
 
         Otherwise run difflib's search, or report no match if the time or size limit is exceeded.
         """
-        old = self._old_lines[alo:ahi]
-        new = self._new[blo:bhi]
-        if size := _common_prefix_length(old, new):
+        old_lines = self._old_lines[alo:ahi]
+        new_lines = self._new[blo:bhi]
+        if size := _common_prefix_length(old_lines, new_lines):
             return Match(alo, blo, size)
-        if size := _common_prefix_length(old[::-1], new[::-1]):
-            return Match(alo + len(old) - size, blo + len(new) - size, size)
-        if max(len(old), len(new)) > COMPARED_LINES_MAX or time.monotonic() > self._deadline_s:
+        if size := _common_prefix_length(old_lines[::-1], new_lines[::-1]):
+            return Match(alo + len(old_lines) - size, blo + len(new_lines) - size, size)
+        if (
+            max(len(old_lines), len(new_lines)) > COMPARED_LINES_MAX
+            or time.monotonic() > self._deadline_s
+        ):
             return Match(alo, blo, 0)
         return super().find_longest_match(alo, ahi, blo, bhi)
 
 
-def _common_prefix_length(old: list[str], new: list[str]) -> int:
-    differing = (n for n, (a, b) in enumerate(zip(old, new, strict=False)) if a != b)
-    return next(differing, min(len(old), len(new)))
+def _common_prefix_length(old_lines: list[str], new_lines: list[str]) -> int:
+    differing_indexes = (
+        index
+        for index, (old_line, new_line) in enumerate(zip(old_lines, new_lines, strict=False))
+        if old_line != new_line
+    )
+    return next(differing_indexes, min(len(old_lines), len(new_lines)))

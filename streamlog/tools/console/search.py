@@ -63,8 +63,11 @@ class SearchFilter:
     def _has_header(self, record: ConsumerRecord) -> bool:
         if not self.header:
             return True
-        name, _, part = self.header.partition("=")
-        return any(n == name and part.encode() in (v or b"") for n, v in record.headers)
+        name, _, substring = self.header.partition("=")
+        return any(
+            header_name == name and substring.encode() in (header_value or b"")
+            for header_name, header_value in record.headers
+        )
 
 
 class RecordPreview(NamedTuple):
@@ -87,9 +90,9 @@ class SearchPage:
     remaining: RemainingOffsets
 
 
-def count_offsets(remaining: RemainingOffsets) -> int:
+def count_offsets(remaining_offsets: RemainingOffsets) -> int:
     """Return the total number of offsets in the ranges."""
-    return sum(map(len, remaining.values()))
+    return sum(map(len, remaining_offsets.values()))
 
 
 def low_prefetch_consumer(client: Client) -> Consumer:
@@ -97,10 +100,12 @@ def low_prefetch_consumer(client: Client) -> Consumer:
     return client.consumer(below_start="earliest", prefetch_bytes=1 << 20, response_bytes=1 << 17)
 
 
-async def record_at(client: Client, pair: TopicPartition, offsets: range) -> ConsumerRecord | None:
+async def record_at(
+    client: Client, partition: TopicPartition, offsets: range
+) -> ConsumerRecord | None:
     """Return the first record within the offsets, or None. Raises ClientError."""
     async with low_prefetch_consumer(client) as consumer:
-        scan = OffsetRangeScan(consumer, [OffsetRange(pair, offsets.start, offsets.stop)])
+        scan = OffsetRangeScan(consumer, [OffsetRange(partition, offsets.start, offsets.stop)])
         async with aclosing(scan.records()) as batches:
             async for batch in batches:
                 return batch.records[0]
@@ -110,52 +115,75 @@ async def record_at(client: Client, pair: TopicPartition, offsets: range) -> Con
 async def search(
     client: Client,
     decoder: RecordDecoder,
-    remaining: RemainingOffsets,
-    wanted: SearchFilter,
+    remaining_offsets: RemainingOffsets,
+    search_filter: SearchFilter,
     *,
     newest: bool,
 ) -> SearchPage:
-    """Search the `remaining` offsets for the next page of matching records. Raises ClientError.
+    """Search the `remaining_offsets` for the next page of matching records. Raises ClientError.
 
     With `newest`, the search runs backwards from the newest records.
     """
     step = -1 if newest else 1
-    unread = {pair: offsets[::step] for pair, offsets in remaining.items()}
-    hits: dict[TopicPartition, list[RecordPreview]] = {pair: [] for pair in unread}
-    size = PAGE_RECORDS + 1
+    unread_offsets = {
+        partition: offsets[::step] for partition, offsets in remaining_offsets.items()
+    }
+    hits: dict[TopicPartition, list[RecordPreview]] = {
+        partition: [] for partition in unread_offsets
+    }
+    window_size = PAGE_RECORDS + 1
     deadline_s = time.monotonic() + SEARCH_TIME_LIMIT_S
     async with low_prefetch_consumer(client) as consumer:
-        while windows := {pair: each[:size][::step] for pair, each in unread.items() if each}:
+        while windows := {
+            partition: offsets[:window_size][::step]
+            for partition, offsets in unread_offsets.items()
+            if offsets
+        }:
             begun_s = time.monotonic()
-            read = await _search_windows(consumer, decoder, windows, wanted, newest=newest)
-            for pair, rows in read.items():
-                hits[pair] += rows
+            rows_by_partition = await _search_windows(
+                consumer, decoder, windows, search_filter, newest=newest
+            )
+            for partition, rows in rows_by_partition.items():
+                hits[partition] += rows
                 is_cut = len(rows) == PAGE_RECORDS
-                passed = unread[pair].index(rows[-1].offset) + 1 if is_cut else size
-                unread[pair] = unread[pair][passed:]
+                searched_count = (
+                    unread_offsets[partition].index(rows[-1].offset) + 1 if is_cut else window_size
+                )
+                unread_offsets[partition] = unread_offsets[partition][searched_count:]
             if sum(map(len, hits.values())) >= PAGE_RECORDS or time.monotonic() > deadline_s:
                 break
             if (
                 time.monotonic() - begun_s < SEARCH_TIME_LIMIT_S / WINDOW_GROWTH_FACTOR
             ):  # Decoding makes windows slow.
-                size = max(
-                    size, min(size * WINDOW_GROWTH_FACTOR, WINDOW_OFFSETS_MAX // len(windows))
+                window_size = max(
+                    window_size,
+                    min(window_size * WINDOW_GROWTH_FACTOR, WINDOW_OFFSETS_MAX // len(windows)),
                 )
-    merged = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
-    rows = list(islice(merged, PAGE_RECORDS))
-    shown = set(rows)
-    for pair, found in hits.items():
-        if (left := next((row for row in found if row not in shown), None)) is not None:
-            unread[pair] = range(left.offset, unread[pair].stop, step)
-    rest = {pair: offsets[::step] for pair, offsets in unread.items() if offsets}
-    return SearchPage(rows, count_offsets(remaining) - count_offsets(rest), rest)
+    merged_rows = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
+    rows = list(islice(merged_rows, PAGE_RECORDS))
+    shown_rows = set(rows)
+    for partition, partition_hits in hits.items():
+        if (
+            first_unshown_row := next(
+                (row for row in partition_hits if row not in shown_rows), None
+            )
+        ) is not None:
+            unread_offsets[partition] = range(
+                first_unshown_row.offset, unread_offsets[partition].stop, step
+            )
+    next_page_offsets = {
+        partition: offsets[::step] for partition, offsets in unread_offsets.items() if offsets
+    }
+    return SearchPage(
+        rows, count_offsets(remaining_offsets) - count_offsets(next_page_offsets), next_page_offsets
+    )
 
 
 async def _search_windows(
     consumer: Consumer,
     decoder: RecordDecoder,
     windows: RemainingOffsets,
-    wanted: SearchFilter,
+    search_filter: SearchFilter,
     *,
     newest: bool,
 ) -> dict[TopicPartition, list[RecordPreview]]:
@@ -163,17 +191,30 @@ async def _search_windows(
 
     With `newest`, return the last matches of each range, newest first.
     """
-    found = {pair: deque[RecordPreview](maxlen=PAGE_RECORDS) for pair in windows}
+    rows_by_partition = {
+        topic_partition: deque[RecordPreview](maxlen=PAGE_RECORDS) for topic_partition in windows
+    }
     consumer.assign([])  # This clears the partitions that the last scan paused.
     scan = OffsetRangeScan(
-        consumer, [OffsetRange(p, each.start, each.stop) for p, each in windows.items()]
+        consumer,
+        [
+            OffsetRange(topic_partition, window.start, window.stop)
+            for topic_partition, window in windows.items()
+        ],
     )
     async for topic, partition, records in scan.records():
-        rows = found[TopicPartition(topic, partition)]
-        match_flags = await decoder.each(records, partial(wanted.matches, decoder))
-        passed = list(compress(records, match_flags))
-        kept = passed[-PAGE_RECORDS:] if newest else passed[: PAGE_RECORDS - len(rows)]
-        for record, shown in zip(kept, await decoder.previews(kept), strict=True):
-            rows.append(RecordPreview(partition, record.offset, record.timestamp_ms, *shown))
+        rows = rows_by_partition[TopicPartition(topic, partition)]
+        match_flags = await decoder.each(records, partial(search_filter.matches, decoder))
+        matching_records = list(compress(records, match_flags))
+        page_records = (
+            matching_records[-PAGE_RECORDS:]
+            if newest
+            else matching_records[: PAGE_RECORDS - len(rows)]
+        )
+        for record, preview in zip(page_records, await decoder.previews(page_records), strict=True):
+            rows.append(RecordPreview(partition, record.offset, record.timestamp_ms, *preview))
         await asyncio.sleep(0)  # Let other visitors' requests run.
-    return {pair: list(reversed(rows) if newest else rows) for pair, rows in found.items()}
+    return {
+        topic_partition: list(reversed(rows) if newest else rows)
+        for topic_partition, rows in rows_by_partition.items()
+    }

@@ -101,10 +101,10 @@ class ConsoleSessions:
     async def of(self, cookie: str) -> ConsoleSession:
         """Return the cookie's session, or the anonymous one if the cookie is unknown or expired."""
         while self._by_cookie:
-            oldest, session = next(iter(self._by_cookie.items()))
+            oldest_cookie, session = next(iter(self._by_cookie.items()))
             if session.expires_at_s > time.monotonic():
                 break
-            await self.log_out(oldest)
+            await self.log_out(oldest_cookie)
         return self._by_cookie.get(cookie, self.anonymous)
 
     async def log_in(self, user: str, password: str, token: str, address: str = "") -> str:
@@ -128,10 +128,12 @@ class ConsoleSessions:
         cookie = new_cookie()
         session.account = principal if principal.startswith(USER_PREFIX) else address
         self._by_cookie[cookie] = session
-        owners = {key: Requester(each.account) for key, each in self._by_cookie.items()}
-        own = [key for key, owner in owners.items() if owner.account == session.account]
-        if len(own) > USER_SESSIONS_MAX:
-            await self.log_out(own[0])
+        owners = {
+            key: Requester(open_session.account) for key, open_session in self._by_cookie.items()
+        }
+        account_cookies = [key for key, owner in owners.items() if owner.account == session.account]
+        if len(account_cookies) > USER_SESSIONS_MAX:
+            await self.log_out(account_cookies[0])
         elif len(owners) > SESSIONS_MAX:
             await self.log_out(key_to_evict(owners))
         return cookie

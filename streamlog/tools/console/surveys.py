@@ -109,7 +109,11 @@ class BackgroundQueryCache:
         survey.is_shared |= survey.owner != caller
         self._by_key[key] = survey
         if len(self._by_key) > SURVEYS_MAX:
-            self._drop(key_to_evict({key: each.owner for key, each in self._by_key.items()}))
+            self._drop(
+                key_to_evict(
+                    {key: cached_query.owner for key, cached_query in self._by_key.items()}
+                )
+            )
         return survey
 
     def invalidate(self, caller: Requester) -> None:

@@ -94,8 +94,11 @@ def highlighted(line: str) -> list[tuple[str, str]]:
     """Split a line of a schema into (token kind, text) pairs, so that quoted strings get a color."""
     pieces = _QUOTED.split(line, HIGHLIGHTED_MAX)
     parts = [("", pieces[0])]
-    for quoted, rest in zip(pieces[1::2], pieces[2::2], strict=True):
-        parts += [("name" if rest.startswith(":") else "string", quoted), ("", rest)]
+    for quoted_string, following_text in zip(pieces[1::2], pieces[2::2], strict=True):
+        parts += [
+            ("name" if following_text.startswith(":") else "string", quoted_string),
+            ("", following_text),
+        ]
     return [(kind, _escape_invisible(text)) for kind, text in parts]
 
 

@@ -51,8 +51,8 @@ class RequestFields(dict[str, str]):
             return None
         if re.fullmatch("[0-9]{1,19}", text) and low <= int(text) <= high:
             return int(text)
-        allowed = f"{low} or more" if high == OFFSET_MAX else f"{low} to {high}"
-        raise ValueError(f"{name} is {text!r}, but must be a whole number, {allowed}")
+        range_description = f"{low} or more" if high == OFFSET_MAX else f"{low} to {high}"
+        raise ValueError(f"{name} is {text!r}, but must be a whole number, {range_description}")
 
     def place(self, name: str) -> PositionSpec:
         """Parse a field as a position in a log, such as an offset or a time. Raises ValueError.
@@ -60,7 +60,9 @@ class RequestFields(dict[str, str]):
         A time without a zone is UTC.
         """
         now_ms = time.time_ns() // 1_000_000
-        return parse_position(name, self[name].strip(), now_ms, lambda at: at.replace(tzinfo=UTC))
+        return parse_position(
+            name, self[name].strip(), now_ms, lambda naive_time: naive_time.replace(tzinfo=UTC)
+        )
 
 
 @dataclass
@@ -141,9 +143,9 @@ class PageVisit:
         """Return the URL of a console page or a static file, including the proxy's path prefix."""
         return url(self.prefix + path, **fields)
 
-    def here(self, **changed: object) -> str:
+    def here(self, **changed_fields: object) -> str:
         """Return the address of this page, with some query fields changed."""
-        return self.url(self.path, **{**self.query, "wait": None, "done": None, **changed})
+        return self.url(self.path, **{**self.query, "wait": None, "done": None, **changed_fields})
 
     def page(self, template: str, **values: object) -> Response:
         """Render a template as the response."""

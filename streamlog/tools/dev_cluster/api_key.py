@@ -13,8 +13,8 @@ async def ensure_admin_api_key(cluster: LocalCluster) -> None:
     Raises ClientError.
     """
     with suppress(ClientError, ValueError):
-        kept = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)
-        async with Admin(cluster.bootstrap, security=kept) as admin:
+        token_security = Security(ca_file=cluster.ca_file, token_file=cluster.token_file)
+        async with Admin(cluster.bootstrap, security=token_security) as admin:
             await admin.who_am_i()
             return
     async with Admin(cluster.bootstrap, security=cluster.security) as admin:

@@ -40,15 +40,15 @@ class KafkaClientWarningReader:
 
         Each kind of warning is returned only once per topic.
         """
-        found = []
-        for log in self._read_positions:
-            for line in self._new_lines(log):
-                if (warning := _WARNING.match(line)) and len(self._seen) < WARNINGS_MAX:
-                    subject = (warning[1], *_TOPIC.findall(line))
+        warnings = []
+        for log_path in self._read_positions:
+            for line in self._new_lines(log_path):
+                if (warning_match := _WARNING.match(line)) and len(self._seen) < WARNINGS_MAX:
+                    subject = (warning_match[1], *_TOPIC.findall(line))
                     if subject not in self._seen:
                         self._seen.add(subject)
-                        found.append(f"{log}: {line}")
-        return found
+                        warnings.append(f"{log_path}: {line}")
+        return warnings
 
     def _new_lines(self, log: Path) -> list[str]:
         try:

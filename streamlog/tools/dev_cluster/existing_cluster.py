@@ -19,45 +19,45 @@ IDENTITY_FILE: Final = "node.identity"
 OTHER_DIRECTORY_HINT: Final = "use another directory for a new cluster"
 
 
-def nodes_to_start(directory: Path, requested: int | None, note: NoteCallback) -> int | None:
-    """Return how many nodes to start: `requested`, or else as many as the directory's cluster has.
+def nodes_to_start(directory: Path, requested_count: int | None, note: NoteCallback) -> int | None:
+    """Return how many nodes to start: `requested_count`, or else as many as the directory's cluster has.
 
     Return None if neither gives a number. Raises CommandFailed if the cluster is running, if
-    `requested` nodes are not a majority of its controllers, or if the directory holds something other
+    `requested_count` nodes are not a majority of its controllers, or if the directory holds something other
     than a cluster.
     """
     if directory.exists() and not directory.is_dir():
         raise CommandFailed(f"{directory} is a file, not a directory", EXIT_USAGE)
     if (directory / IDENTITY_FILE).exists():
         raise CommandFailed(_wrong_directory_message(directory), EXIT_USAGE)
-    nodes = sorted(
+    node_ids = sorted(
         int(number)
         for path in directory.glob(f"node-*/{IDENTITY_FILE}")
         if (number := path.parent.name.removeprefix("node-")).isdecimal()
     )
-    if not nodes:
-        return requested
-    for node in nodes:
+    if not node_ids:
+        return requested_count
+    for node in node_ids:
         _refuse_if_running(directory, node)
-    count = requested or nodes[-1]
-    newest = nodes[-1]
-    controllers = asyncio.run(_initial_controllers(directory, nodes))
-    if controllers and 2 * sum(node <= count for node in controllers) <= len(controllers):
+    node_count = requested_count or node_ids[-1]
+    highest_node_id = node_ids[-1]
+    controllers = asyncio.run(_initial_controllers(directory, node_ids))
+    if controllers and 2 * sum(node <= node_count for node in controllers) <= len(controllers):
         raise CommandFailed(
-            f"{directory} holds a cluster of {len(nodes)} nodes, which needs a majority of nodes"
-            f" {', '.join(map(str, controllers))}: leave --nodes out, or take --nodes {newest};"
+            f"{directory} holds a cluster of {len(node_ids)} nodes, which needs a majority of nodes"
+            f" {', '.join(map(str, controllers))}: leave --nodes out, or take --nodes {highest_node_id};"
             f" {OTHER_DIRECTORY_HINT}",
             EXIT_USAGE,
         )
-    if count < newest:
-        away = ", ".join(str(node) for node in nodes if node > count)
-        note(f"the cluster has {len(nodes)} nodes; these will not start: {away}")
-    elif count > newest:
+    if node_count < highest_node_id:
+        skipped_nodes_text = ", ".join(str(node) for node in node_ids if node > node_count)
+        note(f"the cluster has {len(node_ids)} nodes; these will not start: {skipped_nodes_text}")
+    elif node_count > highest_node_id:
         note(
-            f"the cluster had {format_count(len(nodes), 'node')}, others join it; its topics stay"
+            f"the cluster had {format_count(len(node_ids), 'node')}, others join it; its topics stay"
             " where they are ('streamlog cluster rebalance')"
         )
-    return count
+    return node_count
 
 
 def should_start_secure(directory: Path, *, requested: bool) -> bool:
@@ -67,13 +67,13 @@ def should_start_secure(directory: Path, *, requested: bool) -> bool:
     """
     if not any(directory.glob(f"node-*/{IDENTITY_FILE}")):
         return requested
-    closed = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
-    if requested and not closed:
+    is_secured = (directory / "admin.password").exists() or any(directory.glob("node-*.audit"))
+    if requested and not is_secured:
         raise CommandFailed(
             f"{directory} holds an unsecured cluster: leave --secure out; {OTHER_DIRECTORY_HINT}",
             EXIT_USAGE,
         )
-    return closed
+    return is_secured
 
 
 def refuse_cluster_directory(directory: Path) -> None:

@@ -48,27 +48,32 @@ def cleaning_state(
     If several states apply, return the worst. `peers` are the partition's replicas. They are needed
     because only the leader knows that a cleaning is postponed.
     """
-    if (cleaning := replica.cleaning) is None:
+    if (cleaning_status := replica.cleaning) is None:
         return None
-    applies = {
-        ReplicaCleaningState.BLOCKS_READERS: cleaning.refuses_readers and replica.role == "leader",
-        ReplicaCleaningState.FAILING: bool(cleaning.failure),
-        ReplicaCleaningState.HELD: bool(cleaning.waits_for_transaction),
-        ReplicaCleaningState.BEHIND: cleaning.due_ms >= CLEANING_OVERDUE_MS,
-        ReplicaCleaningState.POSTPONED: cleaning.postponed_ms >= CLEANING_OVERDUE_MS,
-        ReplicaCleaningState.CLEANING: cleaning.due_ms > 0 or cleaning.refuses_readers,
+    conditions_by_state = {
+        ReplicaCleaningState.BLOCKS_READERS: cleaning_status.refuses_readers
+        and replica.role == "leader",
+        ReplicaCleaningState.FAILING: bool(cleaning_status.failure),
+        ReplicaCleaningState.HELD: bool(cleaning_status.waits_for_transaction),
+        ReplicaCleaningState.BEHIND: cleaning_status.due_ms >= CLEANING_OVERDUE_MS,
+        ReplicaCleaningState.POSTPONED: cleaning_status.postponed_ms >= CLEANING_OVERDUE_MS,
+        ReplicaCleaningState.CLEANING: cleaning_status.due_ms > 0
+        or cleaning_status.refuses_readers,
         ReplicaCleaningState.WAITING: any(
-            r.cleaning and r.cleaning.postponed_by for r in (replica, *peers)
+            peer.cleaning and peer.cleaning.postponed_by for peer in (replica, *peers)
         ),
     }
     return next(
-        (state for state, is_so in applies.items() if is_so), ReplicaCleaningState.UP_TO_DATE
+        (state for state, is_applicable in conditions_by_state.items() if is_applicable),
+        ReplicaCleaningState.UP_TO_DATE,
     )
 
 
 def is_postponed_by_queue(replicas: Iterable[ReplicaDescription]) -> bool:
     """Return whether the log cleaning of any of these replicas is postponed because of a queue."""
-    return any(each.cleaning and each.cleaning.postponed_by == "queue" for each in replicas)
+    return any(
+        replica.cleaning and replica.cleaning.postponed_by == "queue" for replica in replicas
+    )
 
 
 def queues_holding_retention(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
@@ -78,39 +83,41 @@ def queues_holding_retention(topic: str, queues: Iterable[QueueDescription]) -> 
         for queue in queues
         if queue.holds_retention
         and (queue.backlog or queue.dead)
-        and any(each.topic == topic for each in queue.bindings)
+        and any(binding.topic == topic for binding in queue.bindings)
     ]
 
 
-def postponement_reason(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
+def postponement_reason(cleaning_status: ReplicaCleaning, holders: Sequence[str]) -> str:
     """Return a clause that says why a partition's leader postpones its log cleaning.
 
     `holders` are the queues that still need the records, as `queues_holding_retention` returns them.
     """
-    why = _POSTPONEMENT_REASONS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
+    reason = _POSTPONEMENT_REASONS.get(
+        cleaning_status.postponed_by, f"it waits for: {cleaning_status.postponed_by}"
+    )
     return (
-        f"{why} ({join_first_names(holders)})"
-        if holders and cleaning.postponed_by == "queue"
-        else why
+        f"{reason} ({join_first_names(holders)})"
+        if holders and cleaning_status.postponed_by == "queue"
+        else reason
     )
 
 
-def cleaning_remarks(cleaning: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
+def cleaning_remarks(cleaning_status: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
     """Return sentences that explain why a replica's log cleaning is delayed, and with what effect."""
-    found = []
-    if cleaning.failure:
-        found.append(f"The last pass failed: {cleaning.failure}.")
-    if cleaning.refuses_readers:
-        found.append("The replica refuses readers of older records until it has caught up.")
-    if cleaning.waits_for_transaction:
-        found.append(
-            f"The pass waits for the open transaction of {cleaning.waits_for_transaction}."
+    remarks = []
+    if cleaning_status.failure:
+        remarks.append(f"The last pass failed: {cleaning_status.failure}.")
+    if cleaning_status.refuses_readers:
+        remarks.append("The replica refuses readers of older records until it has caught up.")
+    if cleaning_status.waits_for_transaction:
+        remarks.append(
+            f"The pass waits for the open transaction of {cleaning_status.waits_for_transaction}."
         )
-    if cleaning.partial_passes:
-        found.append("The keys do not fit into cleaner.memory.bytes, so it takes several passes.")
-    if cleaning.postponed_by:
-        found.append(
-            f"No cleaning has been ordered for {format_duration(cleaning.postponed_ms)}, because"
-            f" {postponement_reason(cleaning, holders)}."
+    if cleaning_status.partial_passes:
+        remarks.append("The keys do not fit into cleaner.memory.bytes, so it takes several passes.")
+    if cleaning_status.postponed_by:
+        remarks.append(
+            f"No cleaning has been ordered for {format_duration(cleaning_status.postponed_ms)}, because"
+            f" {postponement_reason(cleaning_status, holders)}."
         )
-    return found
+    return remarks

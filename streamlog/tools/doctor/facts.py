@@ -120,7 +120,7 @@ class ClusterFacts:
     @property
     def health_reports(self) -> list[NodeDamage]:
         """The health reports of the nodes that answered."""
-        return [each for each in self.health.values() if each is not None]
+        return [report for report in self.health.values() if report is not None]
 
     @cached_property
     def replicas(self) -> list[ReplicaDescription]:

@@ -22,10 +22,10 @@ class Severity(StrEnum):
     NOTICE = "notice"
     """The condition may be intended."""
 
-    def is_at_least(self, other: Severity) -> bool:
-        """Return whether this severity is as bad as `other`, or worse."""
+    def is_at_least(self, threshold: Severity) -> bool:
+        """Return whether this severity is as bad as `threshold`, or worse."""
         order = list(Severity)
-        return order.index(self) <= order.index(other)
+        return order.index(self) <= order.index(threshold)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,13 +67,13 @@ def command(words: str, *operands: object, **options: object) -> str:
     """
     names = list(map(str, operands))
     flags = [
-        each
+        argument
         for key, value in options.items()
-        for each in (f"--{key.replace('_', '-')}", str(value))
+        for argument in (f"--{key.replace('_', '-')}", str(value))
     ]
-    hyphen = any(name.startswith("-") for name in names)
-    rest = [*flags, "--", *names] if hyphen else [*names, *flags]
-    return shlex.join(["streamlog", *words.split(), *rest])
+    has_leading_hyphen = any(name.startswith("-") for name in names)
+    arguments = [*flags, "--", *names] if has_leading_hyphen else [*names, *flags]
+    return shlex.join(["streamlog", *words.split(), *arguments])
 
 
 def join_first_names(names: Iterable[object]) -> str:

@@ -52,9 +52,11 @@ class ClusterSecurityState:
     @classmethod
     def of(cls, facts: ClusterFacts) -> ClusterSecurityState:
         """Collect the security settings that the nodes reported."""
-        reported = {each.node_id: each.security for each in facts.health_reports}
+        security_by_node = {report.node_id: report.security for report in facts.health_reports}
         version = facts.cluster.cluster_version if facts.cluster else 0
-        return cls(version, {node.node_id: reported.get(node.node_id) for node in facts.nodes})
+        return cls(
+            version, {node.node_id: security_by_node.get(node.node_id) for node in facts.nodes}
+        )
 
     @property
     def is_unsecured(self) -> bool | None:
@@ -69,8 +71,8 @@ class ClusterSecurityState:
     @property
     def next_step(self) -> str | None:
         """The next step to secure the cluster, or None if the reporting nodes need none."""
-        for is_before, step in _SECURING_STEPS:
-            if behind := self._node_ids_where(is_before):
+        for needs_step, step in _SECURING_STEPS:
+            if pending_node_ids := self._node_ids_where(needs_step):
                 if (
                     self._unreported_node_ids
                 ):  # A silent node may be a step behind, and would be cut off.
@@ -78,7 +80,8 @@ class ClusterSecurityState:
                 if self.version < cluster_version.VERSION_WITH_ACLS:
                     return "streamlog cluster raise-version"
                 return step.format(
-                    nodes_phrase(behind) + (", one at a time," if behind[1:] else "")
+                    nodes_phrase(pending_node_ids)
+                    + (", one at a time," if pending_node_ids[1:] else "")
                 )
         return None
 
@@ -86,5 +89,9 @@ class ClusterSecurityState:
     def _unreported_node_ids(self) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node is None]
 
-    def _node_ids_where(self, holds: Callable[[NodeSecurity], bool]) -> list[int]:
-        return [n for n, node in self.nodes.items() if node is not None and holds(node)]
+    def _node_ids_where(self, predicate: Callable[[NodeSecurity], bool]) -> list[int]:
+        return [
+            node_id
+            for node_id, security in self.nodes.items()
+            if security is not None and predicate(security)
+        ]

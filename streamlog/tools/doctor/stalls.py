@@ -55,12 +55,14 @@ class UnfinishedRecords:
     @property
     def text(self) -> str:
         """A clause that names the member, the records that it holds, and for how long."""
-        held = self.records
-        what = f"the record at offset {held.start_offset}"
+        held_records = self.records
+        records_text = f"the record at offset {held_records.start_offset}"
         if not self.is_one_record:
-            what = f"the records at offsets {held.start_offset} to {held.end_offset - 1}"
-        lasting = f" for {format_duration(held.for_ms)}" if held.for_ms else ""
-        return f"member {self.member_id} has held {what} of {held.topic}/{held.partition}{lasting}"
+            records_text = f"the records at offsets {held_records.start_offset} to {held_records.end_offset - 1}"
+        duration_suffix = (
+            f" for {format_duration(held_records.for_ms)}" if held_records.for_ms else ""
+        )
+        return f"member {self.member_id} has held {records_text} of {held_records.topic}/{held_records.partition}{duration_suffix}"
 
     @property
     def why_not_skip(self) -> str:
@@ -96,7 +98,14 @@ class GroupStall:
     @property
     def cause(self) -> UnfinishedRecords | None:
         """The records that the group is stuck on, or None if they are not known."""
-        return next((each for each in self.holdings if each.is_cause), None)
+        return next(
+            (
+                unfinished_records
+                for unfinished_records in self.holdings
+                if unfinished_records.is_cause
+            ),
+            None,
+        )
 
 
 def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
@@ -104,74 +113,117 @@ def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
 
     The group's description must include its lag. `now_ms` is the Unix time in milliseconds.
     """
-    idle = {each.member_id for each in group.findings if each.kind == NO_PROGRESS}
-    stuck = {(e.topic, e.partition): e for e in _stuck_partitions(group, idle, now_ms)}
-    lags = {(each.topic, each.partition): each for each in group.partitions}
-    holdings = []
+    idle_member_ids = {
+        finding.member_id for finding in group.findings if finding.kind == NO_PROGRESS
+    }
+    stuck_partitions = {
+        (partition.topic, partition.partition): partition
+        for partition in _stuck_partitions(group, idle_member_ids, now_ms)
+    }
+    lags = {(partition.topic, partition.partition): partition for partition in group.partitions}
+    unfinished_ranges = []
     for member in group.members:
-        for reported in member.held:
-            lag = lags.get((reported.topic, reported.partition))
+        for reported_records in member.held:
+            lag = lags.get((reported_records.topic, reported_records.partition))
             if lag is None or lag.member_id != member.member_id:
                 continue
             # A report is one heartbeat old, so a commit or a reset may have overtaken it.
-            first = _first_unread_offset(lag)
-            held = replace(reported, start_offset=max(reported.start_offset, first or 0))
-            if held.start_offset >= held.end_offset:
-                continue
-            is_next = first == held.start_offset
-            is_cause = (
-                member.member_id in idle
-                or held.for_ms >= STUCK_MS
-                or (is_next and (held.topic, held.partition) in stuck)
+            first_unread_offset = _first_unread_offset(lag)
+            held_records = replace(
+                reported_records,
+                start_offset=max(reported_records.start_offset, first_unread_offset or 0),
             )
-            holdings.append(UnfinishedRecords(member.member_id, held, is_next, is_cause))
-    holdings.sort(key=lambda each: (not each.is_cause, -each.records.for_ms))
-    owners = {each.member_id for each in stuck.values()}
+            if held_records.start_offset >= held_records.end_offset:
+                continue
+            is_next = first_unread_offset == held_records.start_offset
+            is_cause = (
+                member.member_id in idle_member_ids
+                or held_records.for_ms >= STUCK_MS
+                or (is_next and (held_records.topic, held_records.partition) in stuck_partitions)
+            )
+            unfinished_ranges.append(
+                UnfinishedRecords(member.member_id, held_records, is_next, is_cause)
+            )
+    unfinished_ranges.sort(
+        key=lambda unfinished_range: (
+            not unfinished_range.is_cause,
+            -unfinished_range.records.for_ms,
+        )
+    )
+    stuck_owner_ids = {partition.member_id for partition in stuck_partitions.values()}
     return GroupStall(
-        tuple(sorted(stuck.values(), key=lambda each: -(each.lag_seconds or 0))),
-        frozenset(idle | owners | {each.member_id for each in holdings if each.is_cause}),
-        tuple(holdings),
+        tuple(
+            sorted(stuck_partitions.values(), key=lambda partition: -(partition.lag_seconds or 0))
+        ),
+        frozenset(
+            idle_member_ids
+            | stuck_owner_ids
+            | {
+                unfinished_range.member_id
+                for unfinished_range in unfinished_ranges
+                if unfinished_range.is_cause
+            }
+        ),
+        tuple(unfinished_ranges),
     )
 
 
-def describe_transaction_wait(group: GroupDescription, explained: Container[str] = ()) -> str:
+def describe_transaction_wait(
+    group: GroupDescription, explained_partitions: Container[str] = ()
+) -> str:
     """Return a clause that names the group's partitions that wait for an open transaction, or "".
 
-    Short waits are left out. So are the partitions in `explained`, which are named like "orders/0".
+    Short waits are left out. So are the partitions in `explained_partitions`, which are named like "orders/0".
     """
-    held = [
-        f"{each.topic}/{each.partition}"
-        for each in group.partitions
-        if each.held_by_transaction and (each.lag_seconds or 0) * 1_000 >= TRANSACTION_WAIT_SHOWN_MS
+    waiting_partitions = [
+        f"{partition.topic}/{partition.partition}"
+        for partition in group.partitions
+        if partition.held_by_transaction
+        and (partition.lag_seconds or 0) * 1_000 >= TRANSACTION_WAIT_SHOWN_MS
     ]
-    held = [each for each in held if each not in explained]
+    waiting_partitions = [
+        partition_name
+        for partition_name in waiting_partitions
+        if partition_name not in explained_partitions
+    ]
     return (
-        f"the unread records of {join_first_names(held)} wait for an open transaction"
-        if held
+        f"the unread records of {join_first_names(waiting_partitions)} wait for an open transaction"
+        if waiting_partitions
         else ""
     )
 
 
 def _stuck_partitions(
-    group: GroupDescription, idle: set[str], now_ms: int
+    group: GroupDescription, idle_member_ids: set[str], now_ms: int
 ) -> list[GroupPartitionLag]:
     """Return the partitions whose owner hangs, or keeps restarting and failing."""
-    joined = {each.member_id: each.joined_at_ms for each in group.members}
-    joins = [each.at_ms for each in group.rebalances if each.cause == "member_joined"]
-    stuck = []
-    for each in group.partitions:
-        if not each.lag_records or each.committed is None or each.member_id not in joined:
+    joined_ms_by_member = {member.member_id: member.joined_at_ms for member in group.members}
+    join_times_ms = [
+        rebalance.at_ms for rebalance in group.rebalances if rebalance.cause == "member_joined"
+    ]
+    stuck_partitions = []
+    for partition in group.partitions:
+        if (
+            not partition.lag_records
+            or partition.committed is None
+            or partition.member_id not in joined_ms_by_member
+        ):
             continue
-        if each.held_by_transaction and each.member_id not in idle:
+        if partition.held_by_transaction and partition.member_id not in idle_member_ids:
             continue
-        committed_ms = each.committed.committed_at_ms
-        tried_ms = min([joined[each.member_id], *(at for at in joins if at > committed_ms)])
-        waited_ms = min((each.lag_seconds or 0) * 1_000, now_ms - committed_ms)
-        if each.member_id in idle or (
+        committed_ms = partition.committed.committed_at_ms
+        tried_ms = min(
+            [
+                joined_ms_by_member[partition.member_id],
+                *(join_ms for join_ms in join_times_ms if join_ms > committed_ms),
+            ]
+        )
+        waited_ms = min((partition.lag_seconds or 0) * 1_000, now_ms - committed_ms)
+        if partition.member_id in idle_member_ids or (
             waited_ms >= STUCK_MS and now_ms - tried_ms >= RESTART_GRACE_MS
         ):
-            stuck.append(each)
-    return stuck
+            stuck_partitions.append(partition)
+    return stuck_partitions
 
 
 def _first_unread_offset(lag: GroupPartitionLag) -> int | None:

@@ -53,7 +53,9 @@ async def find_stalled_subscriptions(
 def _subscription_positions(labels: Mapping[str, str]) -> Iterator[tuple[str, int]]:
     """Yield each SNS subscription's id and delivery offset, which the SQS gateway stores in labels."""
     for key, protocol in labels.items():
-        if protocol == "sqs" and (found := _PROTOCOL_LABEL.fullmatch(key)):
-            texts = (labels.get(f"{kind}.{found[2]}", "") for kind in ("owner", "delivered"))
-            if offsets := [int(each[0]) for each in map(_OFFSET.match, texts) if each]:
-                yield found[1], max(offsets)
+        if protocol == "sqs" and (label_match := _PROTOCOL_LABEL.fullmatch(key)):
+            texts = (labels.get(f"{kind}.{label_match[2]}", "") for kind in ("owner", "delivered"))
+            if offsets := [
+                int(offset_match[0]) for offset_match in map(_OFFSET.match, texts) if offset_match
+            ]:
+                yield label_match[1], max(offsets)

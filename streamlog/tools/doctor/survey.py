@@ -104,11 +104,11 @@ class DoctorSurvey:
         self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
     ) -> dict[str, AnswerT]:
         """Call `call` concurrently for each name, and return the successful answers by name."""
-        waiting = iter(names)
+        pending_names = iter(names)
         answers = dict[str, AnswerT]()
 
         async def work() -> None:
-            for name in waiting:
+            for name in pending_names:
                 if (
                     answer := await self.request(f"{kind} {name}", partial(call, name))
                 ) is not None:
@@ -119,19 +119,26 @@ class DoctorSurvey:
 
     async def nodes(self, cluster: ClusterDescription | None) -> ClusterFacts:
         """Collect the facts about nodes, replicas and topics."""
-        live = {
-            each.address: each.node_id for each in (cluster.nodes if cluster else ()) if each.live
+        live_ids_by_address = {
+            node.address: node.node_id for node in (cluster.nodes if cluster else ()) if node.live
         }
-        health, stored, topics = await asyncio.gather(
-            self.request_each("node", live, self.admin.describe_damage),
-            self.request_each("the replicas on", live, self.admin.describe_node),
+        health_by_address, replicas_by_address, topics = await asyncio.gather(
+            self.request_each("node", live_ids_by_address, self.admin.describe_damage),
+            self.request_each("the replicas on", live_ids_by_address, self.admin.describe_node),
             self.request(TOPICS_SUBJECT, self.admin.list_topics),
         )
         return ClusterFacts(
             self._now_ms,
             cluster,
-            health={node_id: health.get(address) for address, node_id in live.items()},
-            stored={node_id: stored[at] for at, node_id in live.items() if at in stored},
+            health={
+                node_id: health_by_address.get(address)
+                for address, node_id in live_ids_by_address.items()
+            },
+            stored={
+                node_id: replicas_by_address[address]
+                for address, node_id in live_ids_by_address.items()
+                if address in replicas_by_address
+            },
             topics=topics or (),
             gaps=tuple(self.gaps),
         )
@@ -146,49 +153,70 @@ class DoctorSurvey:
             gap.cause is not RequestFailureCause.RIGHTS for gap in self.gaps
         ):
             return ClusterFacts(self._now_ms, gaps=tuple(self.gaps))
-        facts, principal = await asyncio.gather(
+        cluster_facts, principal = await asyncio.gather(
             self.nodes(cluster), self._check_permissions(cluster)
         )
-        groups, (queues, dead), transactions = await asyncio.gather(
-            self._collect_groups(), self._collect_queues(), self._collect_transactions(facts)
+        groups, (queues, dead_letters_by_queue), transactions = await asyncio.gather(
+            self._collect_groups(),
+            self._collect_queues(),
+            self._collect_transactions(cluster_facts),
         )
-        behind = {each.topic for group in groups for each in group.partitions if each.lag_records}
-        described = await self.request_each("topic", sorted(behind), self.admin.describe_topic)
-        held = await self.request_each(
+        lagging_topics = {
+            partition.topic
+            for group in groups
+            for partition in group.partitions
+            if partition.lag_records
+        }
+        topic_descriptions = await self.request_each(
+            "topic", sorted(lagging_topics), self.admin.describe_topic
+        )
+        stalled_subscriptions = await self.request_each(
             "the subscriptions of",
-            [each.name for each in queues if each.name.startswith(SNS_PREFIX)],
+            [queue.name for queue in queues if queue.name.startswith(SNS_PREFIX)],
             partial(find_stalled_subscriptions, self.admin, self._now_ms),
         )
-        paused = [each.name for each in queues if each.paused]
-        labelled = await self.request_each("queue", paused, self.admin.describe_queue)
-        missing_subjects = await self._find_missing_subjects(facts)
-        messaging = await self._collect_messaging(facts)
+        paused_queue_names = [queue.name for queue in queues if queue.paused]
+        queues_with_labels = await self.request_each(
+            "queue", paused_queue_names, self.admin.describe_queue
+        )
+        missing_subjects = await self._find_missing_subjects(cluster_facts)
+        messaging_facts = await self._collect_messaging(cluster_facts)
         return replace(
-            facts,
-            described=described,
+            cluster_facts,
+            described=topic_descriptions,
             groups=groups,
-            queues=[labelled.get(each.name, each) for each in queues],
-            dead_letters={k: each for k, each in dead.items() if isinstance(each, int)},
-            sqs_dead_letters={k: each for k, each in dead.items() if not isinstance(each, int)},
-            held_subscriptions=held,
+            queues=[queues_with_labels.get(queue.name, queue) for queue in queues],
+            dead_letters={
+                queue_name: count
+                for queue_name, count in dead_letters_by_queue.items()
+                if isinstance(count, int)
+            },
+            sqs_dead_letters={
+                queue_name: sqs_queue
+                for queue_name, sqs_queue in dead_letters_by_queue.items()
+                if not isinstance(sqs_queue, int)
+            },
+            held_subscriptions=stalled_subscriptions,
             principal=principal,
             transactions=transactions,
             missing_subjects=missing_subjects,
-            messaging=messaging,
+            messaging=messaging_facts,
             gaps=tuple(self.gaps),
         )
 
     async def _collect_groups(self) -> list[GroupDescription]:
-        names = [each.name for each in await self.request("groups", self.admin.list_groups) or ()]
+        names = [group.name for group in await self.request("groups", self.admin.list_groups) or ()]
         return list((await self.request_each("group", names, self.admin.describe_group)).values())
 
-    async def _collect_transactions(self, facts: ClusterFacts) -> Sequence[TransactionListing]:
-        if all(each.topic != TRANSACTIONS_TOPIC for each in facts.replicas):
+    async def _collect_transactions(
+        self, cluster_facts: ClusterFacts
+    ) -> Sequence[TransactionListing]:
+        if all(replica.topic != TRANSACTIONS_TOPIC for replica in cluster_facts.replicas):
             return ()  # The cluster has never had any, and its nodes may not know the call.
         return await self.request("transactions", self.admin.list_transactions) or ()
 
-    async def _collect_messaging(self, facts: ClusterFacts) -> MessagingFacts:
-        if all(each.topic != MESSAGING_TOPIC for each in facts.replicas):
+    async def _collect_messaging(self, cluster_facts: ClusterFacts) -> MessagingFacts:
+        if all(replica.topic != MESSAGING_TOPIC for replica in cluster_facts.replicas):
             return MessagingFacts()  # It was never used, and the nodes may not know the calls.
         usage, exchanges, queues, bindings, connections = await asyncio.gather(
             self.request("the messaging catalog", self.admin.describe_messaging),
@@ -205,40 +233,62 @@ class DoctorSurvey:
                     "the user may not describe any exchange",
                 )
             )
-        connected = connections.items if connections else ()
-        found = MessagingFacts(usage, exchanges or (), queues or (), bindings or (), connected)
-        if facts.cluster is None or facts.cluster.cluster_version < VERSION_WITH_MQTT:
-            return found
-        mqtt, full = await asyncio.gather(
+        open_connections = connections.items if connections else ()
+        messaging_facts = MessagingFacts(
+            usage, exchanges or (), queues or (), bindings or (), open_connections
+        )
+        if (
+            cluster_facts.cluster is None
+            or cluster_facts.cluster.cluster_version < VERSION_WITH_MQTT
+        ):
+            return messaging_facts
+        mqtt_usage, full_sessions = await asyncio.gather(
             self.request("MQTT's totals", self.admin.describe_mqtt),
             self.request("MQTT sessions", partial(self.admin.list_mqtt_sessions, only_full=True)),
         )
-        return replace(found, mqtt=mqtt, full_sessions=full or ())
+        return replace(messaging_facts, mqtt=mqtt_usage, full_sessions=full_sessions or ())
 
-    async def _find_missing_subjects(self, facts: ClusterFacts) -> list[tuple[str, str]]:
-        validated = {
+    async def _find_missing_subjects(self, cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
+        validations_by_subject = {
             f"{name}-{part}": (name, part)
-            for name, part in await self._find_schema_validations(facts)
+            for name, part in await self._find_schema_validations(cluster_facts)
         }
-        listed = await self.request("subjects", self.admin.list_subjects) if validated else None
-        if listed is None:
+        listed_versions = (
+            await self.request("subjects", self.admin.list_subjects)
+            if validations_by_subject
+            else None
+        )
+        if listed_versions is None:
             return []
         # The list also omits the subjects that the user may not describe, so ask about the rest.
-        unlisted = sorted(validated.keys() - {each.subject for each in listed})
-        missing = await self.request_each("subject", unlisted, self._has_no_versions)
-        return [validated[subject] for subject, is_missing in missing.items() if is_missing]
+        unlisted_subjects = sorted(
+            validations_by_subject.keys()
+            - {subject_version.subject for subject_version in listed_versions}
+        )
+        is_missing_by_subject = await self.request_each(
+            "subject", unlisted_subjects, self._has_no_versions
+        )
+        return [
+            validations_by_subject[subject]
+            for subject, is_missing in is_missing_by_subject.items()
+            if is_missing
+        ]
 
-    async def _find_schema_validations(self, facts: ClusterFacts) -> list[tuple[str, str]]:
+    async def _find_schema_validations(self, cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
         """Return (topic, "key") or (topic, "value") wherever a topic validates against a schema."""
         modes = {
-            each.name: {"key": each.key_schema_validation, "value": each.value_schema_validation}
-            for each in facts.topics
-            if not is_internal(each.name)
+            topic.name: {"key": topic.key_schema_validation, "value": topic.value_schema_validation}
+            for topic in cluster_facts.topics
+            if not is_internal(topic.name)
         }
-        unknown = [name for name in modes if not modes[name]["key"]]  # An older node listed them.
-        described = await self.request_each("topic", unknown, self.admin.describe_topic)
-        for name, topic in described.items():
-            config = {each.key: each.value for each in topic.config}
+        topics_without_modes = [
+            name for name in modes if not modes[name]["key"]
+        ]  # An older node listed them.
+        topic_descriptions = await self.request_each(
+            "topic", topics_without_modes, self.admin.describe_topic
+        )
+        for name, topic in topic_descriptions.items():
+            config = {setting.key: setting.value for setting in topic.config}
             modes[name] = {
                 part: config.get(f"{part}.schema.validation", "") for part in modes[name]
             }
@@ -260,7 +310,7 @@ class DoctorSurvey:
         self,
     ) -> tuple[Sequence[QueueDescription], dict[str, int | SqsDeadLetterQueue]]:
         queues = await self.request("queues", self.admin.list_queues) or ()
-        names = [each.name for each in queues if each.totals.dead_letters]
+        names = [queue.name for queue in queues if queue.totals.dead_letters]
         return queues, await self.request_each(
             DEAD_LETTERS_SUBJECT, names, self._count_dead_letters
         )
@@ -275,10 +325,14 @@ class DoctorSurvey:
 
         Listings silently omit what a user may not see, so no other request would reveal that.
         """
-        me = await self.request("the user's permissions", self.admin.who_am_i)
-        if me is None or not me.principal.startswith(USER_PREFIX):
+        identity = await self.request("the user's permissions", self.admin.who_am_i)
+        if identity is None or not identity.principal.startswith(USER_PREFIX):
             return ""
-        own = {me.principal, f"{USER_PREFIX}*", *(ROLE_PREFIX + role for role in me.roles)}
+        own_principals = {
+            identity.principal,
+            f"{USER_PREFIX}*",
+            *(ROLE_PREFIX + role for role in identity.roles),
+        }
         for kind, subject in (
             (ResourceType.TOPIC, "some topics"),
             (ResourceType.GROUP, "some groups and queues"),
@@ -289,12 +343,12 @@ class DoctorSurvey:
                 or (decisions := await self.request("the user's permissions", check)) is None
             ):
                 continue
-            allowed = [
-                each.allowed
-                for each in decisions
-                if each.principal in own and each.operation is Operation.DESCRIBE
+            describe_verdicts = [
+                decision.allowed
+                for decision in decisions
+                if decision.principal in own_principals and decision.operation is Operation.DESCRIBE
             ]
-            if not (allowed and all(allowed)):
-                detail = f"{me.principal} may not describe every {kind.name.lower()}"
+            if not (describe_verdicts and all(describe_verdicts)):
+                detail = f"{identity.principal} may not describe every {kind.name.lower()}"
                 self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.RIGHTS, detail))
-        return me.principal
+        return identity.principal

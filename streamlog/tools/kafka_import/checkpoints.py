@@ -102,8 +102,11 @@ class ImportCheckpoint:
                 position=_require_type(fields["position"], int),
                 end=_require_type(fields["end"], int),
                 intents=tuple(
-                    AppendIntent(_parse_runs(each["runs"]), _require_type(each["digest"], str))
-                    for each in fields["intents"]
+                    AppendIntent(
+                        _parse_runs(intent_fields["runs"]),
+                        _require_type(intent_fields["digest"], str),
+                    )
+                    for intent_fields in fields["intents"]
                 ),
                 last_runs=_parse_runs(fields["last_runs"]),
                 last_end=_require_type(fields["last_end"], int),
@@ -120,8 +123,10 @@ def _require_type(value: Any, kind: type[T]) -> T:
     return value
 
 
-def _parse_runs(pairs: Any) -> OffsetRuns:
-    return tuple((_require_type(start, int), _require_type(end, int)) for start, end in pairs)
+def _parse_runs(offset_ranges: Any) -> OffsetRuns:
+    return tuple(
+        (_require_type(start, int), _require_type(end, int)) for start, end in offset_ranges
+    )
 
 
 def checkpoint_topic(topic: str) -> str:
@@ -142,9 +147,9 @@ class ImportDestination:
         self.admin = client.admin()
         self.producer = client.producer(linger_ms=0, delivery_timeout_ms=delivery_timeout_ms)
 
-    async def offset(self, pair: TopicPartition, position: str | int) -> int:
+    async def offset(self, partition: TopicPartition, position: str | int) -> int:
         """Return a destination partition's offset at a position, such as "latest" or a timestamp."""
-        return (await self.admin.list_offsets([pair], position))[pair].offset
+        return (await self.admin.list_offsets([partition], position))[partition].offset
 
     async def read(
         self, pair: TopicPartition, start: int, end: int
@@ -174,30 +179,33 @@ class CheckpointLog:
         end = await self._destination.offset(self._checkpoint_partition, "latest")
         while end > 0:
             start = max(0, end - 16)
-            found = [
-                each
-                async for each in self._destination.read(self._checkpoint_partition, start, end)
-                if each.value
+            records = [
+                record
+                async for record in self._destination.read(self._checkpoint_partition, start, end)
+                if record.value
             ]
-            if found:
-                return self._parse_checkpoint(found[-1])
+            if records:
+                return self._parse_checkpoint(records[-1])
             end = start
         return None
 
     async def find_at_source_offset(self, position: int) -> ImportCheckpoint | None:
         """Return the oldest checkpoint whose import had reached this Kafka offset, or None."""
-        at = await self._destination.offset(self._checkpoint_partition, position + 1)
-        found = [
-            each async for each in self._destination.read(self._checkpoint_partition, at, at + 1)
+        checkpoint_offset = await self._destination.offset(self._checkpoint_partition, position + 1)
+        records = [
+            record
+            async for record in self._destination.read(
+                self._checkpoint_partition, checkpoint_offset, checkpoint_offset + 1
+            )
         ]
-        return self._parse_checkpoint(found[0]) if found else None
+        return self._parse_checkpoint(records[0]) if records else None
 
     async def write_fence(self) -> None:
         """Append an empty record that stops any earlier importer from writing further checkpoints."""
-        place = await self._destination.producer.append_batch(
+        record_metadata = await self._destination.producer.append_batch(
             *self._checkpoint_partition, [(None, None, 0)]
         )
-        self._end = place.offset + 1
+        self._end = record_metadata.offset + 1
 
     async def check_fence(self) -> None:
         """Raise CommandFailed if another importer has started since this one."""
@@ -214,12 +222,12 @@ class CheckpointLog:
         """Append a checkpoint. Raises CommandFailed if another importer has started."""
         record = (None, checkpoint.to_json(), checkpoint.position + 1)
         try:
-            place = await self._destination.producer.append_batch(
+            record_metadata = await self._destination.producer.append_batch(
                 *self._checkpoint_partition, [record], expected_end_offset=self._end
             )
         except ConditionFailed:
             raise self._fenced_error() from None
-        self._end = place.offset + 1
+        self._end = record_metadata.offset + 1
 
     def _fenced_error(self) -> CommandFailed:
         return CommandFailed(f"another import of {self._topic} has taken over; this one stops")

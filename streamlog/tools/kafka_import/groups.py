@@ -51,27 +51,38 @@ def _import_marker_metadata(offset: int, source_offset: int | str = "") -> str:
 async def import_group_offsets(
     destination: ImportDestination,
     group: str,
-    committed: Mapping[TopicPartition, int],
+    source_offsets: Mapping[TopicPartition, int],
     copies: Mapping[TopicPartition, PartitionImport],
 ) -> GroupImportState:
     """Translate a consumer group's Kafka offsets to the destination's offsets, and commit them there.
 
     Raises ClientError.
     """
-    wanted = {pair: min(offset, copies[pair].position) for pair, offset in committed.items()}
+    capped_offsets = {
+        partition: min(offset, copies[partition].position)
+        for partition, offset in source_offsets.items()
+    }
     try:
-        known = await _imported_offsets(destination, group, copies)
-        if known is None:
+        imported_offsets = await _imported_offsets(destination, group, copies)
+        if imported_offsets is None:
             return GroupImportState.SWITCHED
-        due = [pair for pair in wanted if not _is_commit_current(known.get(pair), wanted[pair])]
-        for first in range(0, len(due), COMMIT_OFFSETS_MAX):
-            pairs = due[first : first + COMMIT_OFFSETS_MAX]
+        partitions_to_commit = [
+            partition
+            for partition in capped_offsets
+            if not _is_commit_current(imported_offsets.get(partition), capped_offsets[partition])
+        ]
+        for start_index in range(0, len(partitions_to_commit), COMMIT_OFFSETS_MAX):
+            commit_partitions = partitions_to_commit[start_index : start_index + COMMIT_OFFSETS_MAX]
             commits: dict[tuple[str, int], OffsetAndMetadata] = {}
-            for pair, start in (await destination.admin.list_offsets(pairs, "earliest")).items():
+            for partition, start in (
+                await destination.admin.list_offsets(commit_partitions, "earliest")
+            ).items():
                 # Below the start, a consumer's reset policy might take it to the end.
-                offset = max(start.offset, await copies[pair].map_offset(wanted[pair]))
-                commits[pair] = OffsetAndMetadata(
-                    offset, _import_marker_metadata(offset, wanted[pair])
+                offset = max(
+                    start.offset, await copies[partition].map_offset(capped_offsets[partition])
+                )
+                commits[partition] = OffsetAndMetadata(
+                    offset, _import_marker_metadata(offset, capped_offsets[partition])
                 )
             async with destination.client.consumer(group=group, auto_commit_ms=None) as consumer:
                 if (
@@ -83,31 +94,31 @@ async def import_group_offsets(
         if error.reason not in _STATE_BY_ERROR_REASON:
             raise
         return _STATE_BY_ERROR_REASON[error.reason]
-    return GroupImportState.MAPPED if wanted == committed else GroupImportState.AHEAD
+    return GroupImportState.MAPPED if capped_offsets == source_offsets else GroupImportState.AHEAD
 
 
 async def _imported_offsets(
-    destination: ImportDestination, group: str, pairs: Mapping[TopicPartition, object]
+    destination: ImportDestination, group: str, partitions: Mapping[TopicPartition, object]
 ) -> dict[TopicPartition, CommittedOffset] | None:
     """Return the offsets that the import has committed for a consumer group at the destination.
 
-    Return None if the group's own consumers have committed in any of the partitions `pairs`.
+    Return None if the group's own consumers have committed in any of these partitions.
     """
     try:
-        known = await destination.admin.group_offsets(group)
+        committed_offsets = await destination.admin.group_offsets(group)
     except GroupUnknown:
         return {}
-    ours = (
-        at.metadata.startswith(_import_marker_metadata(at.offset))
-        for pair, at in known.items()
-        if pair in pairs
+    import_marker_flags = (
+        commit.metadata.startswith(_import_marker_metadata(commit.offset))
+        for partition, commit in committed_offsets.items()
+        if partition in partitions
     )
-    return known if all(ours) else None
+    return committed_offsets if all(import_marker_flags) else None
 
 
-def _is_commit_current(at: CommittedOffset | None, source_offset: int) -> bool:
+def _is_commit_current(commit: CommittedOffset | None, source_offset: int) -> bool:
     return (
-        at is not None
-        and at.metadata == _import_marker_metadata(at.offset, source_offset)
-        and time.time() * 1_000 - at.committed_at_ms < RECOMMIT_AFTER_MS
+        commit is not None
+        and commit.metadata == _import_marker_metadata(commit.offset, source_offset)
+        and time.time() * 1_000 - commit.committed_at_ms < RECOMMIT_AFTER_MS
     )

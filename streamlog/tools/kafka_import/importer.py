@@ -55,8 +55,8 @@ class KafkaImporter:
     def lag(self) -> int:
         """The number of Kafka offsets left to copy, by the end offsets that were last fetched."""
         return sum(
-            max(0, end - self.copies[pair].position)
-            for pair, end in self._source_end_offsets.items()
+            max(0, end - self.copies[partition].position)
+            for partition, end in self._source_end_offsets.items()
         )
 
     def stall_reason(self) -> str | None:
@@ -64,18 +64,18 @@ class KafkaImporter:
 
         If neither client reports a problem but the periodic refresh is overdue, blame the destination.
         """
-        if trouble := self._source.stall_reason() or self._destination.producer.last_error:
-            return str(trouble)
-        stalled = time.monotonic() - self._refreshed_at_s > 5 * REFRESH_INTERVAL_S
-        return "this cluster is slow or down ('streamlog cluster status')" if stalled else None
+        if problem := self._source.stall_reason() or self._destination.producer.last_error:
+            return str(problem)
+        is_stalled = time.monotonic() - self._refreshed_at_s > 5 * REFRESH_INTERVAL_S
+        return "this cluster is slow or down ('streamlog cluster status')" if is_stalled else None
 
     async def catch_up(self) -> None:
         """Copy the records that Kafka has now, and import the consumer groups' offsets."""
         await self._refresh_and_checkpoint()
         # A consumer group that switches over too early then finds offsets, and skips nothing.
         await self._import_group_offsets()
-        ends = self._source_end_offsets
-        while any(self.copies[pair].position < end for pair, end in ends.items()):
+        end_offsets = self._source_end_offsets
+        while any(self.copies[partition].position < end for partition, end in end_offsets.items()):
             await self._poll_and_copy()
         await self._refresh_and_checkpoint()
         await self._import_group_offsets()
@@ -90,10 +90,10 @@ class KafkaImporter:
         async def groups() -> None:
             while True:
                 await asyncio.sleep(REFRESH_INTERVAL_S)
-                before = self.groups
+                previous_states = self.groups
                 await self._import_group_offsets()
                 for name, state in self.groups.items():
-                    if state not in (before.get(name), GroupImportState.AHEAD):
+                    if state not in (previous_states.get(name), GroupImportState.AHEAD):
                         self._notify_user(f"group {name!r} is {state}")
 
         await map_concurrently([records, groups], lambda loop: loop())
@@ -104,34 +104,38 @@ class KafkaImporter:
         Raises CommandFailed if producers, transactions or consumers are still active in Kafka's topics.
         """
         await self._refresh_and_checkpoint()
-        ends = await self._source.end_offsets(self.copies, stable=False)
+        initial_end_offsets = await self._source.end_offsets(self.copies, stable=False)
         await self.catch_up()
         await asyncio.sleep(REFRESH_INTERVAL_S)
-        committed = await self.source_group_offsets()
-        reads = await map_concurrently(
-            committed, lambda group: self._source.reads(group, self._plans)
+        offsets_by_group = await self.source_group_offsets()
+        is_reading_by_group = await map_concurrently(
+            offsets_by_group, lambda group: self._source.reads(group, self._plans)
         )
         await self._import_group_offsets()
         await self._refresh_and_checkpoint()
-        now = await self._source.end_offsets(self.copies, stable=False)
-        for pair, end in now.items():
-            if end < self.copies[pair].position:
-                raise self._source_truncated_error(pair)
+        current_end_offsets = await self._source.end_offsets(self.copies, stable=False)
+        for partition, end in current_end_offsets.items():
+            if end < self.copies[partition].position:
+                raise self._source_truncated_error(partition)
         obstacles = {
             "producers still write to {}; stop them": [
-                pair.topic for pair in now if now[pair] != ends.get(pair)
+                partition.topic
+                for partition in current_end_offsets
+                if current_end_offsets[partition] != initial_end_offsets.get(partition)
             ],
             "a transaction is open in {}; let it end or time out": [
-                pair.topic for pair in now if now[pair] > self.copies[pair].position
+                partition.topic
+                for partition in current_end_offsets
+                if current_end_offsets[partition] > self.copies[partition].position
             ],
             "consumers of {} still run; stop them, or choose others with --group": [
-                f"group {group!r}" for group in reads if reads[group]
+                f"group {group!r}" for group in is_reading_by_group if is_reading_by_group[group]
             ],
         }
-        for text, names in obstacles.items():
+        for template, names in obstacles.items():
             if names:
-                why = text.format(join_first_few(sorted(set(names))))
-                raise CommandFailed(f"not finished: at the source {why}, and --finish again")
+                reason = template.format(join_first_few(sorted(set(names))))
+                raise CommandFailed(f"not finished: at the source {reason}, and --finish again")
         await self._apply_final_settings()
 
     async def source_group_offsets(self) -> dict[str, Offsets]:
@@ -141,56 +145,72 @@ class KafkaImporter:
         """
         names = self._chosen_groups or await self._source.groups()
         return {
-            group: ours
-            for group, committed in (await map_concurrently(names, self._source.committed)).items()
-            if (ours := {pair: at for pair, at in committed.items() if pair.topic in self._plans})
+            group: relevant_offsets
+            for group, committed_offsets in (
+                await map_concurrently(names, self._source.committed)
+            ).items()
+            if (
+                relevant_offsets := {
+                    partition: offset
+                    for partition, offset in committed_offsets.items()
+                    if partition.topic in self._plans
+                }
+            )
         }
 
     async def _import_group_offsets(self) -> None:
-        groups = await self.source_group_offsets()
+        offsets_by_group = await self.source_group_offsets()
         await map_concurrently(self._plans, self._check_source_partition_count)
 
         async def one(group: str) -> GroupImportState:
-            committed = {pair: at for pair, at in groups[group].items() if pair in self.copies}
-            return await import_group_offsets(self._destination, group, committed, self.copies)
+            source_offsets = {
+                partition: offset
+                for partition, offset in offsets_by_group[group].items()
+                if partition in self.copies
+            }
+            return await import_group_offsets(self._destination, group, source_offsets, self.copies)
 
-        self.groups = await map_concurrently(groups, one)
+        self.groups = await map_concurrently(offsets_by_group, one)
 
     async def _poll_and_copy(self) -> None:
-        polled = await self._source.poll()
-        counts = await map_concurrently(
-            {pair.topic for pair in polled}, self._check_source_partition_count
+        fetched_by_partition = await self._source.poll()
+        partition_counts = await map_concurrently(
+            {partition.topic for partition in fetched_by_partition},
+            self._check_source_partition_count,
         )
         await map_concurrently(
-            polled, lambda pair: self._copy_fetched(pair, polled[pair], counts[pair.topic])
+            fetched_by_partition,
+            lambda partition: self._copy_fetched(
+                partition, fetched_by_partition[partition], partition_counts[partition.topic]
+            ),
         )
         if time.monotonic() - self._refreshed_at_s > REFRESH_INTERVAL_S:
             await self._refresh_and_checkpoint()
 
     async def _copy_fetched(
-        self, pair: TopicPartition, fetched: FetchedPartition, partitions: int
+        self, topic_partition: TopicPartition, fetch_result: FetchedPartition, partition_count: int
     ) -> None:
-        copy = self.copies[pair]
-        key = fetched.messages[-1].key() if fetched.messages else None
-        if key and default_partitioner(key) % partitions != pair.partition:
+        copy = self.copies[topic_partition]
+        key = fetch_result.messages[-1].key() if fetch_result.messages else None
+        if key and default_partitioner(key) % partition_count != topic_partition.partition:
             self._notify_user(
-                f"{pair.topic}: keys are not placed by CRC-32. Kafka's producers work as before;"
+                f"{topic_partition.topic}: keys are not placed by CRC-32. Kafka's producers work as before;"
                 " native producers need the same partitioner, which in Java is murmur2"
             )
-        await copy.copy_messages(fetched.messages)
-        copy.advance_position(fetched.end)
-        if fetched.out_of_range:
-            start = (await self._source.start_offsets([pair]))[pair]
+        await copy.copy_messages(fetch_result.messages)
+        copy.advance_position(fetch_result.end)
+        if fetch_result.out_of_range:
+            start = (await self._source.start_offsets([topic_partition]))[topic_partition]
             if start <= copy.position:
-                raise self._source_truncated_error(pair)
+                raise self._source_truncated_error(topic_partition)
             copy.skip_deleted(start)
-            self._source.assign({pair: start}, again=True)
+            self._source.assign({topic_partition: start}, again=True)
 
-    def _source_truncated_error(self, pair: TopicPartition) -> CommandFailed:
+    def _source_truncated_error(self, topic_partition: TopicPartition) -> CommandFailed:
         return start_over_error(
-            pair.topic,
-            f"the source's {pair.topic}/{pair.partition} lost records before offset"
-            f" {self.copies[pair].position} that are copied already",
+            topic_partition.topic,
+            f"the source's {topic_partition.topic}/{topic_partition.partition} lost records before offset"
+            f" {self.copies[topic_partition].position} that are copied already",
         )
 
     async def _check_source_partition_count(self, topic: str) -> int:
@@ -213,21 +233,29 @@ class KafkaImporter:
     async def _refresh_topic(self, topic: str) -> None:
         """Check that no other importer has taken over the topic, and start copying new partitions."""
         plan = self._plans[topic]
-        pairs = partitions_of(topic, await self._check_source_partition_count(topic))
-        if pairs[0] in self.copies:
-            await self.copies[pairs[0]].checkpoint_log.check_fence()
-        if new := [pair for pair in pairs if pair not in self.copies]:
-            topic_id = await ensure_topics(self._destination, plan, len(pairs))
-            starts = await self._source.start_offsets(new)
+        partitions = partitions_of(topic, await self._check_source_partition_count(topic))
+        if partitions[0] in self.copies:
+            await self.copies[partitions[0]].checkpoint_log.check_fence()
+        if new_partitions := [
+            partition for partition in partitions if partition not in self.copies
+        ]:
+            topic_id = await ensure_topics(self._destination, plan, len(partitions))
+            start_offsets = await self._source.start_offsets(new_partitions)
 
-            async def take_over(pair: TopicPartition) -> PartitionImport:
-                first = ImportCheckpoint(plan.source_topic.identity, topic_id, starts[pair])
-                copy = PartitionImport(self._destination, pair, first, self._tolerated_problems)
+            async def take_over(partition: TopicPartition) -> PartitionImport:
+                initial_checkpoint = ImportCheckpoint(
+                    plan.source_topic.identity, topic_id, start_offsets[partition]
+                )
+                copy = PartitionImport(
+                    self._destination, partition, initial_checkpoint, self._tolerated_problems
+                )
                 await copy.take_over()
                 return copy
 
-            self.copies.update(await map_concurrently(new, take_over))
-            self._source.assign({pair: self.copies[pair].position for pair in new})
+            self.copies.update(await map_concurrently(new_partitions, take_over))
+            self._source.assign(
+                {partition: self.copies[partition].position for partition in new_partitions}
+            )
 
     async def _apply_final_settings(self) -> None:
         """Give the topics their final settings, but keep retention off if it would delete unread records.
@@ -242,16 +270,20 @@ class KafkaImporter:
         for topic, plan in self._plans.items():
             settings = dict(plan.settings.final)
             retention_ms = TopicConfig.from_overrides(settings).effective_retention_ms
-            late = {
+            lagging_groups = {
                 repr(group.name)
                 for group in groups
-                for at in group.partitions
-                if at.topic == topic and UNLIMITED < retention_ms < (at.lag_seconds or 0) * 1_000
+                for partition in group.partitions
+                if partition.topic == topic
+                and UNLIMITED < retention_ms < (partition.lag_seconds or 0) * 1_000
             }
-            if late and settings["retention.ms"] != plan.settings.during_copy["retention.ms"]:
+            if (
+                lagging_groups
+                and settings["retention.ms"] != plan.settings.during_copy["retention.ms"]
+            ):
                 self._notify_user(
                     f"{topic}: retention.ms stays off, as it would delete what group"
-                    f" {join_first_few(sorted(late))} has not read. Later: streamlog topic alter {topic}"
+                    f" {join_first_few(sorted(lagging_groups))} has not read. Later: streamlog topic alter {topic}"
                     f" --set retention.ms={settings.pop('retention.ms')}"
                 )
             await admin.alter_topic(topic, config=settings)

@@ -120,23 +120,23 @@ class PartitionImport:
         size_bytes = 0
         now_ms = int(time.time() * 1_000)
         for message in messages:
-            stamp_ms = message.timestamp()[1]
+            timestamp_ms = message.timestamp()[1]
             try:
-                stamp_ms = now_ms if stamp_ms == -1 else check_timestamp(stamp_ms)
-                parts = (message.key(), message.value(), stamp_ms, message.headers())
-                encoded = _encode_record(*parts)
+                timestamp_ms = now_ms if timestamp_ms == -1 else check_timestamp(timestamp_ms)
+                record_fields = (message.key(), message.value(), timestamp_ms, message.headers())
+                encoded_record = _encode_record(*record_fields)
             except (ValueError, SystemError) as error:  # SystemError: a header name is not UTF-8.
                 await self._append(batch)
                 batch = []
                 size_bytes = 0
                 self._skip_invalid_record(message.offset(), error.__cause__ or error)
                 continue
-            if size_bytes + len(encoded) > BATCH_BYTES or len(batch) == BATCH_RECORDS:
+            if size_bytes + len(encoded_record) > BATCH_BYTES or len(batch) == BATCH_RECORDS:
                 await self._append(batch)
                 batch = []
                 size_bytes = 0
-            batch.append(_FetchedRecord(message.offset(), parts, encoded))
-            size_bytes += len(encoded)
+            batch.append(_FetchedRecord(message.offset(), record_fields, encoded_record))
+            size_bytes += len(encoded_record)
         await self._append(batch)
 
     def advance_position(self, position: int) -> None:
@@ -148,13 +148,13 @@ class PartitionImport:
 
         Raises CommandFailed unless the user gave `--skip-deleted`.
         """
-        gone = f"offsets {self.position} to {start - 1} of {self._partition_label}"
+        deleted_range_text = f"offsets {self.position} to {start - 1} of {self._partition_label}"
         if not self._tolerated_problems.skip_deleted:
             raise CommandFailed(
-                f"the source deleted {gone} before they were copied; raise its retention, and continue"
+                f"the source deleted {deleted_range_text} before they were copied; raise its retention, and continue"
                 " without them with --skip-deleted"
             )
-        self._tolerated_problems.note(f"skipped {gone}: the source deleted them")
+        self._tolerated_problems.note(f"skipped {deleted_range_text}: the source deleted them")
         self.advance_position(start)
 
     async def map_offset(self, offset: int) -> int:
@@ -164,38 +164,42 @@ class PartitionImport:
         is older than all remaining checkpoints.
         """
         state = self._state
-        found = (
+        checkpoint = (
             state
             if offset >= state.maps_from
             else await self.checkpoint_log.find_at_source_offset(offset)
         )
-        if found is None or offset < found.maps_from:
+        if checkpoint is None or offset < checkpoint.maps_from:
             self._tolerated_problems.note(
                 f"the oldest checkpoints of {self._partition_label} are gone: a consumer group that is this far behind"
                 " reads it from its start"
             )
             return 0
-        exact = found.last_end - count_offsets_from(found.last_runs, offset)
-        return exact if state.foreign_from is None else min(exact, state.foreign_from)
+        mapped_offset = checkpoint.last_end - count_offsets_from(checkpoint.last_runs, offset)
+        return (
+            mapped_offset if state.foreign_from is None else min(mapped_offset, state.foreign_from)
+        )
 
     async def _append(self, batch: list[_FetchedRecord]) -> None:
         while True:
             position = self.position
-            batch = [each for each in batch if each.offset >= position]
+            batch = [record for record in batch if record.offset >= position]
             if not batch:
                 return
-            content = b"".join(each.encoded for each in batch)
+            content = b"".join(record.encoded for record in batch)
             intent = AppendIntent(
-                consecutive_offset_ranges(each.offset for each in batch),
+                consecutive_offset_ranges(record.offset for record in batch),
                 sha256(content).hexdigest(),
             )
-            others = tuple(each for each in self._state.intents if each != intent)
-            self._state = replace(self._state, intents=(*others, intent)[-INTENTS_MAX:])
+            other_intents = tuple(
+                other_intent for other_intent in self._state.intents if other_intent != intent
+            )
+            self._state = replace(self._state, intents=(*other_intents, intent)[-INTENTS_MAX:])
             await self.save_checkpoint()
             try:
-                place = await self._destination.producer.append_batch(
+                record_metadata = await self._destination.producer.append_batch(
                     *self._topic_partition,
-                    [each.parts for each in batch],
+                    [record.parts for record in batch],
                     expected_end_offset=self._state.end,
                 )
             except ConditionFailed as error:
@@ -203,16 +207,16 @@ class PartitionImport:
                 if not await self._recover_uncertain_append():
                     self._skip_foreign_records(int(error.metadata["end_offset"]))
             except RecordRejected as error:
-                index = error.metadata.get("record_index")
-                if index is None and (len(batch) > 1 or "TOO_LARGE" not in error.reason):
+                rejected_index = error.metadata.get("record_index")
+                if rejected_index is None and (len(batch) > 1 or "TOO_LARGE" not in error.reason):
                     raise
-                self._state = replace(self._state, intents=others)
-                if valid := batch[: int(index or 0)]:
-                    await self._append(valid)
+                self._state = replace(self._state, intents=other_intents)
+                if valid_records := batch[: int(rejected_index or 0)]:
+                    await self._append(valid_records)
                 else:
                     self._skip_invalid_record(batch[0].offset, error)
             else:
-                self._mark_copied(intent, place.offset + len(batch))
+                self._mark_copied(intent, record_metadata.offset + len(batch))
                 self.records += len(batch)
                 self.size_bytes += len(content)
 
@@ -221,37 +225,39 @@ class PartitionImport:
 
         The checkpoint has the SHA-256 of each such batch. Return whether one of them is in the log.
         """
-        intents = {each.digest: each for each in self._state.intents}
-        if not intents:
+        intents_by_digest = {intent.digest: intent for intent in self._state.intents}
+        if not intents_by_digest:
             return False
-        left = max(count_offsets_from(each.runs, 0) for each in intents.values())
+        remaining_count = max(
+            count_offsets_from(intent.runs, 0) for intent in intents_by_digest.values()
+        )
         digest = sha256()
-        found = None
+        intent_and_end = None
         end = await self._destination.offset(self._topic_partition, "latest")
         async with aclosing(
             self._destination.read(self._topic_partition, self._state.end, end)
         ) as records:
-            while left and (record := await anext(records, None)):
-                left -= 1
+            while remaining_count and (record := await anext(records, None)):
+                remaining_count -= 1
                 digest.update(
                     _encode_record(record.key, record.value, record.timestamp_ms, record.headers)
                 )
                 # One intent may be the beginning of another, so the longest match counts.
-                if intent := intents.get(digest.hexdigest()):
-                    found = intent, record.offset + 1
-        if found:
-            self._mark_copied(*found)
-        return found is not None
+                if intent := intents_by_digest.get(digest.hexdigest()):
+                    intent_and_end = intent, record.offset + 1
+        if intent_and_end:
+            self._mark_copied(*intent_and_end)
+        return intent_and_end is not None
 
     def _mark_copied(self, intent: AppendIntent, end: int) -> None:
-        before = self._state.last_runs
+        previous_runs = self._state.last_runs
         self._state = replace(
             self._state,
             end=end,
             intents=(),
             last_runs=intent.runs,
             last_end=end,
-            maps_from=before[-1][1] if before else 0,
+            maps_from=previous_runs[-1][1] if previous_runs else 0,
         )
         self.advance_position(intent.runs[-1][1])
 
@@ -271,19 +277,19 @@ class PartitionImport:
                 f"somebody else wrote to {self._partition_label} here, from offset {state.end} on, and the"
                 " source has more. --allow-mixed appends it after those records, out of order"
             )
-        first = state.end if state.foreign_from is None else state.foreign_from
+        first_foreign_offset = state.end if state.foreign_from is None else state.foreign_from
         self._tolerated_problems.note(
-            f"{self._partition_label} is mixed with others' records from offset {first} on; no group is moved"
+            f"{self._partition_label} is mixed with others' records from offset {first_foreign_offset} on; no group is moved"
             " beyond that"
         )
-        self._state = replace(state, end=end, intents=(), foreign_from=first)
+        self._state = replace(state, end=end, intents=(), foreign_from=first_foreign_offset)
 
     def _skip_invalid_record(self, offset: int, error: BaseException) -> None:
-        which = f"offset {offset} of {self._partition_label}"
+        record_label = f"offset {offset} of {self._partition_label}"
         if not self._tolerated_problems.skip_invalid:
             raise CommandFailed(
-                f"the record at {which} cannot be stored here ({error}); --skip-invalid leaves"
+                f"the record at {record_label} cannot be stored here ({error}); --skip-invalid leaves"
                 " out such records, and names each"
             )
-        self._tolerated_problems.note(f"skipped {which}: {error}")
+        self._tolerated_problems.note(f"skipped {record_label}: {error}")
         self.advance_position(offset + 1)

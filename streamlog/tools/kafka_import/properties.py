@@ -49,36 +49,38 @@ def security_settings(path: Path) -> dict[str, str]:
         read_and_decode(partial(decode_text, fallback="latin-1"), OPTION, path)
     )
     _refuse_quotes(path, properties)
-    taken = {
+    security_properties = {
         _LIBRDKAFKA_NAMES.get(key, key): properties[key]
         for key in properties
         if key.startswith(_SECURITY_KEY_PREFIXES)
     }
-    if jaas := taken.pop("sasl.jaas.config", ""):
-        taken |= _parse_jaas_login(jaas)
-    if taken.get("ssl.endpoint.identification.algorithm") == "":
-        taken["ssl.endpoint.identification.algorithm"] = "none"
-    store = properties.get("ssl.truststore.location")
-    if store and b"-----BEGIN" not in read_and_decode(
-        bytes, "ssl.truststore.location", Path(store)
+    if jaas := security_properties.pop("sasl.jaas.config", ""):
+        security_properties |= _parse_jaas_login(jaas)
+    if security_properties.get("ssl.endpoint.identification.algorithm") == "":
+        security_properties["ssl.endpoint.identification.algorithm"] = "none"
+    store_path = properties.get("ssl.truststore.location")
+    if store_path and b"-----BEGIN" not in read_and_decode(
+        bytes, "ssl.truststore.location", Path(store_path)
     ):
         raise ValueError(
-            f"ssl.truststore.location {store} is not PEM; name the file that this makes:"
-            f" keytool -list -rfc -keystore {store} > ca.pem"
+            f"ssl.truststore.location {store_path} is not PEM; name the file that this makes:"
+            f" keytool -list -rfc -keystore {store_path} > ca.pem"
         )
-    if store := properties.get("ssl.keystore.location"):
-        content = read_and_decode(bytes, "ssl.keystore.location", Path(store))
+    if store_path := properties.get("ssl.keystore.location"):
+        content = read_and_decode(bytes, "ssl.keystore.location", Path(store_path))
         if content.startswith(_JKS_MAGIC):
             raise ValueError(
-                f"ssl.keystore.location {store} is neither PEM nor PKCS12; name the file that this"
-                f" makes: keytool -importkeystore -srckeystore {store} -destkeystore client.p12"
+                f"ssl.keystore.location {store_path} is neither PEM nor PKCS12; name the file that this"
+                f" makes: keytool -importkeystore -srckeystore {store_path} -destkeystore client.p12"
             )
         if b"-----BEGIN" in content:
-            del taken["ssl.keystore.location"]
-            taken["ssl.certificate.location"] = taken["ssl.key.location"] = store
+            del security_properties["ssl.keystore.location"]
+            security_properties["ssl.certificate.location"] = security_properties[
+                "ssl.key.location"
+            ] = store_path
     settings = {
         key: _wrap_pem_lines(value) if key.endswith(".pem") else value
-        for key, value in taken.items()
+        for key, value in security_properties.items()
         if not _JAVA_ONLY.fullmatch(key)
     }
     if any(map(_SECRET.search, settings)):
@@ -105,14 +107,14 @@ def _refuse_quotes(path: Path, properties: dict[str, str]) -> None:
 def _parse_properties(text: str) -> dict[str, str]:
     text = re.sub(r"(?m)^[^\S\n]*[#!].*", "", text)
     text = re.sub(r"(\\\\)|\\[ \t]*\n(?=[ \t])[ \t]*|\\\n", r"\1", text)  # Join continued lines.
-    pairs = re.findall(r"(?m)^[^\S\n]*([\w.]+)[^\S\n]*[=:]?(.*)", text)
-    return {key: _unescape(value.strip()) for key, value in pairs}
+    keys_and_values = re.findall(r"(?m)^[^\S\n]*([\w.]+)[^\S\n]*[=:]?(.*)", text)
+    return {key: _unescape(value.strip()) for key, value in keys_and_values}
 
 
 def _unescape(text: str) -> str:
     return re.sub(
         r"\\(?:u([0-9a-fA-F]{4})|(.))",
-        lambda found: chr(int(found[1], 16)) if found[1] else _ESCAPES.get(found[2], found[2]),
+        lambda match: chr(int(match[1], 16)) if match[1] else _ESCAPES.get(match[2], match[2]),
         text,
     )
 
@@ -123,8 +125,11 @@ def _wrap_pem_lines(text: str) -> str:
 
 
 def _parse_jaas_login(jaas: str) -> dict[str, str]:
-    found = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas)
-    options = {name: _unescape(quoted) or bare for name, _, quoted, bare in found}
+    option_matches = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas)
+    options = {
+        name: _unescape(quoted_value) or unquoted_value
+        for name, _, quoted_value, unquoted_value in option_matches
+    }
     if not {"username", "password"} <= options.keys():
         raise ValueError(
             f"sasl.jaas.config of {OPTION} has no username and password; for other logins give"

@@ -59,8 +59,10 @@ async def plan_import(
     """
     async with Admin(**connection, policy=policy) as admin:
         cluster_id = (await admin.describe_cluster()).cluster_id
-    patience_ms = policy.total_timeout_ms
-    patient = replace(policy, total_timeout_ms=OUTAGE_TIMEOUT_MS, unknown_topic_wait_ms=patience_ms)
+    planning_timeout_ms = policy.total_timeout_ms
+    outage_policy = replace(
+        policy, total_timeout_ms=OUTAGE_TIMEOUT_MS, unknown_topic_wait_ms=planning_timeout_ms
+    )
     with closing(KafkaSource(request.addresses, request.security)) as source:
         await source.connect()
         if source.cluster_id in (cluster_id, cluster_id_text(int(cluster_id, 16))):
@@ -71,22 +73,22 @@ async def plan_import(
             )
         await source.check_topics_exist(request.topics)
         async with Client(**connection, policy=policy) as client:
-            destination = ImportDestination(client, patience_ms)
-            planned = await map_concurrently(
+            destination = ImportDestination(client, planning_timeout_ms)
+            plans_by_topic = await map_concurrently(
                 request.topics,
                 lambda name: plan_topic(
                     source, destination, name, request.settings, request.replication_factor
                 ),
             )
-        async with Client(**connection, policy=patient) as client:
+        async with Client(**connection, policy=outage_policy) as client:
             destination = ImportDestination(client, OUTAGE_TIMEOUT_MS)
-            plans = list(planned.values())
+            plans = list(plans_by_topic.values())
             importer = KafkaImporter(source, destination, plans, request.groups, request.tolerance)
-            found = list(await importer.source_group_offsets())
+            source_groups = list(await importer.source_group_offsets())
             for group in request.groups:
-                if group not in found:
+                if group not in source_groups:
                     raise CommandFailed(
                         f"group {group!r} has no offsets in these topics at the source; "
                         "--dry-run without --group lists the groups that do"
                     )
-            yield PlannedImport(importer, plans, found)
+            yield PlannedImport(importer, plans, source_groups)

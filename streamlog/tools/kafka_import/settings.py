@@ -47,7 +47,7 @@ class ImportedSettings:
 
 def translate_settings(
     values: Mapping[str, str],
-    changed: Collection[str],
+    non_default_names: Collection[str],
     overrides: Mapping[str, str],
     destination_settings: Mapping[str, str],
     replication_factor: int,
@@ -57,66 +57,78 @@ def translate_settings(
 
     Args:
         values: The settings in effect at the source, by Kafka's names.
-        changed: The names of those that are not Kafka's defaults.
+        non_default_names: The names of those that are not Kafka's defaults.
         overrides: The settings from the command line, which override all others.
         destination_settings: The settings that the destination topic has set, which override the source's.
         replication_factor: The replication factor at the destination.
         can_compact: Whether the destination's cluster version allows compaction.
     """
-    final = {key: TopicConfig().value_text(key) for key in _COPY_SETTINGS}
+    final_settings = {key: TopicConfig().value_text(key) for key in _COPY_SETTINGS}
     # If the source's value cannot be translated, these two must not become stricter.
-    final |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
+    final_settings |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
     policy = values.get(CLEANUP_POLICY, "delete")
-    compacts = (
+    should_compact = (
         can_compact and "compact" in policy and "compact" in overrides.get(CLEANUP_POLICY, policy)
     )
     # The source's policy waits for the end, because a resumed copy compares the records it stored.
-    compaction = (
+    compaction_settings = (
         overrides_from_kafka_settings({CLEANUP_POLICY: policy}, replication_factor)
-        if compacts
+        if should_compact
         else {}
     )
-    refused = []
+    uncopied_settings = []
     for name, text in sorted(values.items()):
         if name == CLEANUP_POLICY or name in CLEANER_SETTINGS:
-            if name in changed and compacts:
-                compaction |= overrides_from_kafka_prefixed(
+            if name in non_default_names and should_compact:
+                compaction_settings |= overrides_from_kafka_prefixed(
                     kafka_prefixed_overrides({name: text}), CLEANER_SETTINGS
                 )
-            elif name in changed and text != "delete":
-                refused.append(f"{name}={text}")
+            elif name in non_default_names and text != "delete":
+                uncopied_settings.append(f"{name}={text}")
         elif (
             name in TIER_SETTINGS
         ):  # Whether to use the destination's store is the operator's choice.
-            is_set = name in changed and name not in overrides and text not in {"false", "-2"}
-            refused += [f"{name}={text}"] if is_set else []
-        elif name in changed or (
+            is_set = (
+                name in non_default_names and name not in overrides and text not in {"false", "-2"}
+            )
+            uncopied_settings += [f"{name}={text}"] if is_set else []
+        elif name in non_default_names or (
             name in NATIVE_KEY_BY_KAFKA_NAME and not name.startswith(_TUNING_PREFIXES)
         ):
             try:
-                final |= overrides_from_kafka_settings({name: text}, replication_factor)
+                final_settings |= overrides_from_kafka_settings({name: text}, replication_factor)
             except StreamlogError:
-                refused.append(f"{name}={text}")
+                uncopied_settings.append(f"{name}={text}")
             else:
-                refused += [f"{name}={text}"] if is_kafka_setting_ignored(name, text) else []
-    notes = [f"settings not copied: {' '.join(refused)}"] if refused else []
-    endless = []
-    if compacts:
+                uncopied_settings += (
+                    [f"{name}={text}"] if is_kafka_setting_ignored(name, text) else []
+                )
+    notes = [f"settings not copied: {' '.join(uncopied_settings)}"] if uncopied_settings else []
+    unlimited_keys = []
+    if should_compact:
         notes.append("the source's compaction applies from --finish on")
     elif policy != "delete":
-        endless = ["retention.bytes"] if "delete" in policy else list(_COPY_RETENTION)
-        final |= dict.fromkeys(endless, "-1")
-        notes.append(f"it is not compacted here, so it needs unlimited {' and '.join(endless)}")
-    kept = {
+        unlimited_keys = ["retention.bytes"] if "delete" in policy else list(_COPY_RETENTION)
+        final_settings |= dict.fromkeys(unlimited_keys, "-1")
+        notes.append(
+            f"it is not compacted here, so it needs unlimited {' and '.join(unlimited_keys)}"
+        )
+    retained_settings = {
         key: text
         for key, text in destination_settings.items()
-        if text != _COPY_SETTINGS.get(key) and key not in {*endless, *overrides}
+        if text != _COPY_SETTINGS.get(key) and key not in {*unlimited_keys, *overrides}
     }
-    if differing := [f"{key}={text}" for key, text in kept.items() if final.get(key, text) != text]:
-        notes.append(f"kept as it is set here: {' '.join(differing)}")
-    chosen = {**kept, **overrides}
-    if not _COPY_RETENTION.keys() <= {*chosen, *endless}:
+    if differing_settings := [
+        f"{key}={text}"
+        for key, text in retained_settings.items()
+        if final_settings.get(key, text) != text
+    ]:
+        notes.append(f"kept as it is set here: {' '.join(differing_settings)}")
+    explicit_settings = {**retained_settings, **overrides}
+    if not _COPY_RETENTION.keys() <= {*explicit_settings, *unlimited_keys}:
         notes.append("the source's retention applies from --finish on")
     return ImportedSettings(
-        final | _COPY_RETENTION | chosen | _ACCEPT_ALL_SETTINGS, final | compaction | chosen, notes
+        final_settings | _COPY_RETENTION | explicit_settings | _ACCEPT_ALL_SETTINGS,
+        final_settings | compaction_settings | explicit_settings,
+        notes,
     )

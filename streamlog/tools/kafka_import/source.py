@@ -125,9 +125,9 @@ class KafkaSource:
                 break
             await asyncio.sleep(0.02)
         if not future.done() or future.exception():
-            why = self._last_error.str() if self._last_error else f"no answer in {TIMEOUT_S} s"
+            reason = self._last_error.str() if self._last_error else f"no answer in {TIMEOUT_S} s"
             raise CommandFailed(
-                f"no connection to Kafka at {self.addresses} ({why}); check --from, and TLS and"
+                f"no connection to Kafka at {self.addresses} ({reason}); check --from, and TLS and"
                 f" SASL in the file of {OPTION}"
             )
         self.cluster_id = future.result().cluster_id
@@ -151,10 +151,10 @@ class KafkaSource:
         )
         for name in names:
             if name not in response.topics:
-                near = " or ".join(map(repr, similar_names(name, list(response.topics))))
+                suggestions = " or ".join(map(repr, similar_names(name, list(response.topics))))
                 raise CommandFailed(
                     f"Kafka at {self.addresses} has no topic {name!r} that this user may see"
-                    + (f"; did you mean {near}?" if near else "")
+                    + (f"; did you mean {suggestions}?" if suggestions else "")
                 )
 
     async def settings(self, name: str) -> SourceSettings:
@@ -166,27 +166,29 @@ class KafkaSource:
         values = {key: entry.value for key, entry in response.items() if entry.value is not None}
         return SourceSettings(values, {key for key in values if not response[key].is_default})
 
-    async def start_offsets(self, pairs: Collection[TopicPartition]) -> Offsets:
+    async def start_offsets(self, partitions: Collection[TopicPartition]) -> Offsets:
         """Return the start offsets of the partitions."""
-        return await self._list_offsets(pairs, kafka_admin.OffsetSpec.earliest(), stable=False)
+        return await self._list_offsets(partitions, kafka_admin.OffsetSpec.earliest(), stable=False)
 
     async def end_offsets(
-        self, pairs: Collection[TopicPartition], *, stable: bool = True
+        self, partitions: Collection[TopicPartition], *, stable: bool = True
     ) -> Offsets:
         """Return the end offsets. With `stable`, a partition ends where its first open transaction
         begins.
         """
-        return await self._list_offsets(pairs, kafka_admin.OffsetSpec.latest(), stable=stable)
+        return await self._list_offsets(partitions, kafka_admin.OffsetSpec.latest(), stable=stable)
 
     async def _list_offsets(
-        self, pairs: Collection[TopicPartition], spec: Any, *, stable: bool
+        self, partitions: Collection[TopicPartition], spec: Any, *, stable: bool
     ) -> Offsets:
-        specs = {kafka.TopicPartition(*pair): spec for pair in pairs}
-        level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
+        specs = {kafka.TopicPartition(*partition): spec for partition in partitions}
+        isolation_level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
         response = await self._call_admin(
-            "offsets", self._admin.list_offsets, specs, isolation_level=level
+            "offsets", self._admin.list_offsets, specs, isolation_level=isolation_level
         )
-        return {pair: each.offset for pair, each in zip(pairs, response, strict=True)}
+        return {
+            partition: result.offset for partition, result in zip(partitions, response, strict=True)
+        }
 
     async def groups(self) -> list[str]:
         """Return the consumer groups that the user may see."""
@@ -199,9 +201,9 @@ class KafkaSource:
         call = self._admin.list_consumer_group_offsets
         (response,) = await self._call_admin(f"the offsets of group {group!r}", call, groups)
         return {
-            _to_topic_partition(each): each.offset
-            for each in response.topic_partitions
-            if each.offset >= 0
+            _to_topic_partition(partition): partition.offset
+            for partition in response.topic_partitions
+            if partition.offset >= 0
         }
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
@@ -211,65 +213,80 @@ class KafkaSource:
         (response,) = await self._call_admin(
             f"group {group!r}", self._admin.describe_consumer_groups, [group]
         )
-        read = {at.topic for each in response.members for at in each.assignment.topic_partitions}
-        return not read.isdisjoint(topics) if read else bool(response.members)
+        assigned_topics = {
+            partition.topic
+            for member in response.members
+            for partition in member.assignment.topic_partitions
+        }
+        return not assigned_topics.isdisjoint(topics) if assigned_topics else bool(response.members)
 
     def assign(self, offsets: Offsets, *, again: bool = False) -> None:
         """Add partitions to the consumer's assignment, to be read from the given offsets.
 
         With `again`, the partitions are already assigned, and reading restarts at the offsets.
         """
-        wanted = [kafka.TopicPartition(*pair, offset) for pair, offset in offsets.items()]
+        assignments = [
+            kafka.TopicPartition(*partition, offset) for partition, offset in offsets.items()
+        ]
         if again:
-            self._consumer.incremental_unassign(wanted)
-        self._consumer.incremental_assign(wanted)
+            self._consumer.incremental_unassign(assignments)
+        self._consumer.incremental_assign(assignments)
 
     async def poll(self) -> dict[TopicPartition, FetchedPartition]:
         """Return the messages that arrive within PAUSE_S, by partition."""
         return await asyncio.wrap_future(self._thread.submit(self._poll))
 
     def _poll(self) -> dict[TopicPartition, FetchedPartition]:
-        found: dict[tuple[str, int], FetchedPartition] = defaultdict(FetchedPartition)
+        results_by_partition: dict[tuple[str, int], FetchedPartition] = defaultdict(
+            FetchedPartition
+        )
         deadline_s = time.monotonic() + PAUSE_S
         size_bytes = 0
-        while size_bytes < POLL_BYTES_MAX and (left_s := deadline_s - time.monotonic()) > 0:
-            message: Any = self._consumer.poll(left_s)
+        while size_bytes < POLL_BYTES_MAX and (remaining_s := deadline_s - time.monotonic()) > 0:
+            message: Any = self._consumer.poll(remaining_s)
             if message is None:
                 break
-            pair = (message.topic(), message.partition())
+            partition = (message.topic(), message.partition())
             error = message.error()
             if error is None:
-                found[pair].messages.append(message)
+                results_by_partition[partition].messages.append(message)
                 size_bytes += len(message)
             elif error.name() == "_PARTITION_EOF":
-                found[pair].end = message.offset()
+                results_by_partition[partition].end = message.offset()
             elif error.name() == "_AUTO_OFFSET_RESET":
-                found[pair].out_of_range = True
+                results_by_partition[partition].out_of_range = True
             elif error.name() not in {*_TEMPORARY_ERRORS, "GROUP_AUTHORIZATION_FAILED"}:
-                raise self._to_command_failure(f"the records of {pair[0]!r}", error)
-        return {TopicPartition(*pair): fetched for pair, fetched in found.items()}
+                raise self._to_command_failure(f"the records of {partition[0]!r}", error)
+        return {
+            TopicPartition(*partition): fetch_result
+            for partition, fetch_result in results_by_partition.items()
+        }
 
     async def _call_admin(
-        self, what: str, call: Callable[..., Any], *arguments: Any, **options: Any
+        self, subject: str, call: Callable[..., Any], *arguments: Any, **options: Any
     ) -> list[Any]:
         """Make an admin call, retry it on temporary errors, and return the result of each of its
         futures.
         """
-        self._pending_calls.append(entry := (time.monotonic(), what))
+        self._pending_calls.append(entry := (time.monotonic(), subject))
         try:
             while True:
                 self._admin.poll(0)  # Otherwise its errors pile up.
-                pending = call(*arguments, request_timeout=TIMEOUT_S, **options)
-                futures = [pending] if isinstance(pending, Future) else pending.values()
+                future_or_futures = call(*arguments, request_timeout=TIMEOUT_S, **options)
+                futures = (
+                    [future_or_futures]
+                    if isinstance(future_or_futures, Future)
+                    else future_or_futures.values()
+                )
                 try:
                     results = await asyncio.gather(*map(asyncio.wrap_future, futures))
                     # A list of consumer groups is returned even if some brokers did not answer.
-                    for partial in getattr(results[0], "errors", None) or ():
-                        raise KafkaException(partial)
+                    for broker_error in getattr(results[0], "errors", None) or ():
+                        raise KafkaException(broker_error)
                     return results
                 except KafkaException as error:
                     if error.args[0].name() not in _TEMPORARY_ERRORS:
-                        raise self._to_command_failure(what, error.args[0]) from None
+                        raise self._to_command_failure(subject, error.args[0]) from None
                 await asyncio.sleep(PAUSE_S)
                 # Otherwise librdkafka keeps a dead controller or leader until minutes later.
                 with suppress(KafkaException):
@@ -280,8 +297,8 @@ class KafkaSource:
         finally:
             self._pending_calls.remove(entry)
 
-    def _to_command_failure(self, what: str, error: KafkaError) -> CommandFailed:
-        message = f"Kafka at {self.addresses} did not return {what}: {error.str()}"
+    def _to_command_failure(self, subject: str, error: KafkaError) -> CommandFailed:
+        message = f"Kafka at {self.addresses} did not return {subject}: {error.str()}"
         if "AUTHORIZATION" in error.name():
             message += "; the user needs Read and DescribeConfigs on topics, Describe on groups"
         return CommandFailed(message)

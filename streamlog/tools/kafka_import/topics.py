@@ -40,10 +40,10 @@ def partitions_of(topic: str, partitions: int) -> list[TopicPartition]:
     return [TopicPartition(topic, number) for number in range(partitions)]
 
 
-def start_over_error(topic: str, why: str) -> CommandFailed:
+def start_over_error(topic: str, reason: str) -> CommandFailed:
     """Return the error for a topic whose import cannot continue, with the command to start over."""
-    both = f"{topic} {checkpoint_topic(topic)}"
-    return CommandFailed(f"{why}; to import it again: streamlog topic delete {both}")
+    topic_arguments = f"{topic} {checkpoint_topic(topic)}"
+    return CommandFailed(f"{reason}; to import it again: streamlog topic delete {topic_arguments}")
 
 
 async def plan_topic(
@@ -57,73 +57,90 @@ async def plan_topic(
 
     Raises CommandFailed and ClientError.
     """
-    origin = await source.topic(name)
-    copy = await _describe_if_exists(destination, name)
-    log = await _describe_if_exists(destination, checkpoint_topic(name))
-    logged = partitions_of(name, len(log.partitions) if log else 0)
-    found = await map_concurrently(logged, lambda pair: CheckpointLog(destination, pair).last())
-    last = {pair: checkpoint for pair, checkpoint in found.items() if checkpoint}
-    for checkpoint in last.values():
-        if copy is None or checkpoint.topic_id != copy.topic_id:
+    source_topic = await source.topic(name)
+    destination_topic = await _describe_if_exists(destination, name)
+    checkpoint_description = await _describe_if_exists(destination, checkpoint_topic(name))
+    checkpoint_partitions = partitions_of(
+        name, len(checkpoint_description.partitions) if checkpoint_description else 0
+    )
+    loaded_checkpoints = await map_concurrently(
+        checkpoint_partitions, lambda partition: CheckpointLog(destination, partition).last()
+    )
+    last_checkpoints = {
+        partition: checkpoint for partition, checkpoint in loaded_checkpoints.items() if checkpoint
+    }
+    for checkpoint in last_checkpoints.values():
+        if destination_topic is None or checkpoint.topic_id != destination_topic.topic_id:
             raise CommandFailed(
                 f"{name} was deleted here since its import began; to import it again:"
                 f" streamlog topic delete {checkpoint_topic(name)}"
             )
-        if checkpoint.source_identity != origin.identity:
+        if checkpoint.source_identity != source_topic.identity:
             raise start_over_error(
                 name, f"{name} was imported from another cluster, or was recreated at the source"
             )
-    if copy is None:
-        copy = await destination.admin.create_topic(
+    if destination_topic is None:
+        destination_topic = await destination.admin.create_topic(
             name,
-            partitions=origin.partitions,
+            partitions=source_topic.partitions,
             replication_factor=replication_factor,
             config=overrides,
             validate_only=True,
         )
-    elif not last:
-        await _check_destination_unused(destination, copy, origin)
-    replication_factor = len(copy.partitions[0].replica_node_ids)
-    own = {each.key: each.value for each in copy.config if each.overridden}
+    elif not last_checkpoints:
+        await _check_destination_unused(destination, destination_topic, source_topic)
+    replication_factor = len(destination_topic.partitions[0].replica_node_ids)
+    destination_settings = {
+        setting.key: setting.value for setting in destination_topic.config if setting.overridden
+    }
     can_compact = (
         await destination.admin.describe_cluster()
     ).cluster_version >= VERSION_WITH_COMPACTION
     settings = translate_settings(
-        *await source.settings(name), overrides, own, replication_factor, can_compact
+        *await source.settings(name),
+        overrides,
+        destination_settings,
+        replication_factor,
+        can_compact,
     )
-    pairs = partitions_of(name, origin.partitions)
-    positions = await source.start_offsets(pairs) | {pair: at.position for pair, at in last.items()}
+    partitions = partitions_of(name, source_topic.partitions)
+    positions = await source.start_offsets(partitions) | {
+        partition: checkpoint.position for partition, checkpoint in last_checkpoints.items()
+    }
     lag = sum(
-        max(0, end - positions[pair]) for pair, end in (await source.end_offsets(pairs)).items()
+        max(0, end - positions[partition])
+        for partition, end in (await source.end_offsets(partitions)).items()
     )
-    return TopicImportPlan(name, origin, settings, replication_factor, bool(last), lag)
+    return TopicImportPlan(
+        name, source_topic, settings, replication_factor, bool(last_checkpoints), lag
+    )
 
 
 async def ensure_topics(
-    destination: ImportDestination, plan: TopicImportPlan, partitions: int
+    destination: ImportDestination, plan: TopicImportPlan, partition_count: int
 ) -> int:
     """Create or update the destination topic and its checkpoint topic.
 
     Return the id of the destination topic.
     """
-    wanted = {
+    settings_by_topic = {
         plan.name: plan.settings.during_copy,
         checkpoint_topic(plan.name): checkpoints.CHECKPOINT_TOPIC_SETTINGS,
     }
-    for name, settings in wanted.items():
+    for name, settings in settings_by_topic.items():
         if topic := await _describe_if_exists(destination, name):
             await destination.admin.alter_topic(name, config=settings)
-            if len(topic.partitions) < partitions:
-                await destination.admin.add_partitions(name, partitions)
+            if len(topic.partitions) < partition_count:
+                await destination.admin.add_partitions(name, partition_count)
         else:
             with suppress(TopicExists):  # Another importer may have created it.
                 await destination.admin.create_topic(
                     name,
-                    partitions=partitions,
+                    partitions=partition_count,
                     replication_factor=plan.replication_factor,
                     config=settings,
                 )
-        while len((await destination.producer.writer(name)).queues) < partitions:
+        while len((await destination.producer.writer(name)).queues) < partition_count:
             destination.producer.refresh_soon()
             await asyncio.sleep(PAUSE_S)
     return (await destination.producer.writer(plan.name)).topic_id
@@ -137,17 +154,17 @@ async def _describe_if_exists(destination: ImportDestination, name: str) -> Topi
 
 
 async def _check_destination_unused(
-    destination: ImportDestination, copy: TopicDescription, origin: SourceTopic
+    destination: ImportDestination, destination_topic: TopicDescription, source_topic: SourceTopic
 ) -> None:
     """Raise CommandFailed if the destination topic has records, or more partitions than the source."""
-    name = copy.name
-    partitions = len(copy.partitions)
+    name = destination_topic.name
+    partition_count = len(destination_topic.partitions)
     remedy = f"if it is not needed: streamlog topic delete {name}"
-    first = await destination.admin.list_offsets(partitions_of(name, partitions), 0)
-    if any(at.timestamp_ms is not None for at in first.values()):
+    first_offsets = await destination.admin.list_offsets(partitions_of(name, partition_count), 0)
+    if any(first_record.timestamp_ms is not None for first_record in first_offsets.values()):
         raise CommandFailed(f"{name} has records here, and no import to resume; {remedy}")
-    if partitions > origin.partitions:
+    if partition_count > source_topic.partitions:
         raise CommandFailed(
-            f"{name} has {partitions} partitions here and {origin.partitions} at the source, so"
+            f"{name} has {partition_count} partitions here and {source_topic.partitions} at the source, so"
             f" keys would change their partition; {remedy}"
         )

@@ -52,23 +52,25 @@ def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[FileTo
     left out, so that the dump shows what consumers would get. Raises CommandFailed if a path is
     missing, a directory has no segments, or the manifest of a log's cleaned records is unusable.
     """
-    found = [(path, _segment_files(path)) for path in paths]
-    logs = _CurrentFileFinder()
-    for path, files in found:
+    paths_with_files = [(path, _segment_files(path)) for path in paths]
+    file_finder = _CurrentFileFinder()
+    for path, files in paths_with_files:
         if everything or not path.is_dir():
             yield from map(FileToDump, files)
             continue
-        inside = path.resolve()
-        by_log: dict[Path, list[Path]] = {}
-        for file in (inside / each.relative_to(path) for each in files):
-            if (history := file.parent.parent).suffix == HISTORY_SUFFIX:
-                by_log.setdefault(history.with_suffix(""), [])
+        resolved_path = path.resolve()
+        segments_by_log: dict[Path, list[Path]] = {}
+        for file in (resolved_path / segment_path.relative_to(path) for segment_path in files):
+            if (history_directory := file.parent.parent).suffix == HISTORY_SUFFIX:
+                segments_by_log.setdefault(history_directory.with_suffix(""), [])
             else:
-                by_log.setdefault(file.parent, []).append(file)
-        for directory, segments in by_log.items():
-            for each in logs.current_files(directory, segments):
-                if each.path.is_relative_to(inside):
-                    yield replace(each, path=path / each.path.relative_to(inside))
+                segments_by_log.setdefault(file.parent, []).append(file)
+        for directory, segments in segments_by_log.items():
+            for current_file in file_finder.current_files(directory, segments):
+                if current_file.path.is_relative_to(resolved_path):
+                    yield replace(
+                        current_file, path=path / current_file.path.relative_to(resolved_path)
+                    )
 
 
 def _segment_files(path: Path) -> list[Path]:
@@ -76,8 +78,8 @@ def _segment_files(path: Path) -> list[Path]:
         raise CommandFailed(f"{path}: No such file or directory", EXIT_USAGE)
     if not path.is_dir():
         return [path]
-    if found := sorted(path.rglob("*.segment")):
-        return found
+    if segment_paths := sorted(path.rglob("*.segment")):
+        return segment_paths
     raise CommandFailed(
         f"{path} holds no segment files (*.segment); a node's most recent writes are still in its"
         " journal",
@@ -101,22 +103,24 @@ class _CurrentFileFinder:
         """
         root = directory.parent.parent.parent
         group = self._recovered_group_of(directory)
-        known = expected_history(group) if group else None
+        history_expectation = expected_history(group) if group else None
         history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
-        if not history.is_dir() and not (known and known.order.defines_partition_start):
+        if not history.is_dir() and not (
+            history_expectation and history_expectation.order.defines_partition_start
+        ):
             return list(map(FileToDump, segments))
         if group and directory != root / log_directory(
             group.replay.group_id, group.replay.generation
         ):
             return []
-        manifest = _load_manifest(history, known)
-        start = max(manifest.start, known.order.start if known else 0)
-        position = max(manifest.end, known.log_start if known else 0)
-        cleaned = (
+        manifest = _load_manifest(history, history_expectation)
+        start = max(manifest.start, history_expectation.order.start if history_expectation else 0)
+        position = max(manifest.end, history_expectation.log_start if history_expectation else 0)
+        cleaned_paths = (
             history / cleaned_segment_path(info) for info in manifest.files if info.end > start
         )
         return [
-            *(FileToDump(path, start) for path in cleaned),
+            *(FileToDump(path, start) for path in cleaned_paths),
             *(FileToDump(path, start, position) for path in segments),
         ]
 
@@ -133,11 +137,17 @@ class _CurrentFileFinder:
 async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:
     """Simulate a node's recovery, and return its Raft groups by id, or {} if it would not start."""
     node = await check_node_identity(OverlayDisk(root, _ignore_progress), FileFindings())
-    recovered, _ = await recover_in_memory(root, node, _ignore_progress) if node else (None, "")
-    return {group.replay.group_id: group for group in recovered.groups} if recovered else {}
+    recovery_result, _ = (
+        await recover_in_memory(root, node, _ignore_progress) if node else (None, "")
+    )
+    return (
+        {group.replay.group_id: group for group in recovery_result.groups}
+        if recovery_result
+        else {}
+    )
 
 
-def _load_manifest(history: Path, known: ExpectedHistory | None) -> HistoryManifest:
+def _load_manifest(history: Path, history_expectation: ExpectedHistory | None) -> HistoryManifest:
     """Read the manifest that lists a log's cleaned files. Raises CommandFailed if it is unusable.
 
     Return an empty manifest if none is needed, because the Raft log still has all records.
@@ -147,11 +157,13 @@ def _load_manifest(history: Path, known: ExpectedHistory | None) -> HistoryManif
     if history.is_dir():
         try:
             manifest = asyncio.run(
-                read_manifest(OverlayDisk(history, _ignore_progress), ".", None, known)
+                read_manifest(
+                    OverlayDisk(history, _ignore_progress), ".", None, history_expectation
+                )
             )
         except (DamagedFile, OSError) as error:
             problem = file_error_text(error)
-    if problem := known.describe_gap(manifest) if known else problem:
+    if problem := history_expectation.describe_gap(manifest) if history_expectation else problem:
         raise CommandFailed(f"{history / MANIFEST}: {problem}. Add --all to print every file.")
     return manifest or HistoryManifest()
 

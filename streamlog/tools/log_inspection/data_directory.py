@@ -118,16 +118,16 @@ class DataDirectoryCheck:
         node = await check_node_identity(self._disk, findings)
         state = await check_local_state(self._disk, node, findings)
         checkpoints = await check_checkpoints(self._root, self._on_bytes_read, node, findings)
-        running = await self._check_top_level_files()
+        has_crashed = await self._check_top_level_files()
         self._on_progress("the journal")
-        recovered, refusal = (
+        recovery_result, refusal = (
             await recover_in_memory(self._root, node, self._on_bytes_read) if node else (None, "")
         )
         journal_id = node.directory_id if node is not None else None
-        journal = JournalCheck(self._disk, journal_id, checkpoints, recovered, findings)
-        await journal.check(running=running)
-        if node is not None and recovered is not None:
-            await self._check_logs(node, recovered, state)
+        journal = JournalCheck(self._disk, journal_id, checkpoints, recovery_result, findings)
+        await journal.check(running=has_crashed)
+        if node is not None and recovery_result is not None:
+            await self._check_logs(node, recovery_result, state)
         else:
             await self._check_logs_without_recovery()
         if refusal and not findings.has_damage():
@@ -139,8 +139,8 @@ class DataDirectoryCheck:
         names = await self._disk.list_directory("")
         for name in names:
             if name == identity.RUNNING_PATH:
-                what = "the node did not stop in an orderly way"
-                self._findings.note(name, what, FileCheckStatus.NORMAL)
+                description = "the node did not stop in an orderly way"
+                self._findings.note(name, description, FileCheckStatus.NORMAL)
             elif name.endswith(".tmp"):
                 self._findings.note(name, "was being written", FileCheckStatus.NORMAL)
             elif name not in _KNOWN_NAMES:
@@ -150,34 +150,43 @@ class DataDirectoryCheck:
     # Logs, as recovery finds them.
 
     async def _check_logs(
-        self, node: DataDirectoryIdentity, recovered: RecoveryResult, state: LocalState | None
+        self, node: DataDirectoryIdentity, recovery_result: RecoveryResult, state: LocalState | None
     ) -> None:
         if state is not None:
-            self._check_metadata_replica(recovered, state)
-        for path in recovered.unknown_directories:
-            what = "neither the checkpoint nor the journal names it"
-            self._findings.note(path, what, FileCheckStatus.FOREIGN)
-        for group_id in recovered.deleted_groups:
+            self._check_metadata_replica(recovery_result, state)
+        for path in recovery_result.unknown_directories:
+            description = "neither the checkpoint nor the journal names it"
+            self._findings.note(path, description, FileCheckStatus.FOREIGN)
+        for group_id in recovery_result.deleted_groups:
             if (self._root / group_directory(group_id)).exists():
                 self._findings.note(
                     group_directory(group_id), "was being deleted", FileCheckStatus.NORMAL
                 )
-        for number, group in enumerate(recovered.groups, 1):
-            self._on_progress(f"log {number} of {len(recovered.groups)}")
+        for number, group in enumerate(recovery_result.groups, 1):
+            self._on_progress(f"log {number} of {len(recovery_result.groups)}")
             await self._check_log(node, group)
 
-    def _check_metadata_replica(self, recovered: RecoveryResult, state: LocalState) -> None:
-        found = [g.replay.creation for g in recovered.groups if g.replay.group_id == METADATA_GROUP]
-        expected = state.metadata_replica_id
-        if state.metadata_group_created and not found:
-            what = "the node's replica of the metadata is gone"
-            self._findings.add_damage(group_directory(METADATA_GROUP), what, REPLACE_NODE_ADVICE)
-        elif found and expected not in {None, found[0].local_replica_id}:
-            what = (
-                f"is another node's: it names replica {expected} of the metadata, here is "
-                f"{found[0].local_replica_id}"
+    def _check_metadata_replica(self, recovery_result: RecoveryResult, state: LocalState) -> None:
+        metadata_creations = [
+            group.replay.creation
+            for group in recovery_result.groups
+            if group.replay.group_id == METADATA_GROUP
+        ]
+        expected_replica_id = state.metadata_replica_id
+        if state.metadata_group_created and not metadata_creations:
+            description = "the node's replica of the metadata is gone"
+            self._findings.add_damage(
+                group_directory(METADATA_GROUP), description, REPLACE_NODE_ADVICE
             )
-            self._findings.add_damage(local_state.PATH, what, REPLACE_NODE_ADVICE)
+        elif metadata_creations and expected_replica_id not in {
+            None,
+            metadata_creations[0].local_replica_id,
+        }:
+            description = (
+                f"is another node's: it names replica {expected_replica_id} of the metadata, here is "
+                f"{metadata_creations[0].local_replica_id}"
+            )
+            self._findings.add_damage(local_state.PATH, description, REPLACE_NODE_ADVICE)
 
     async def _check_log(self, node: DataDirectoryIdentity, group: RecoveredGroup) -> None:
         replay = group.replay
@@ -185,52 +194,58 @@ class DataDirectoryCheck:
         directory = group_directory(replay.group_id)
         names = await self._disk.list_directory(directory)
         for name in names_of_other_generations(names, replay.generation):
-            what = "another copy of the log, not whole or replaced"
-            findings.note(f"{directory}/{name}", what, FileCheckStatus.NORMAL)
+            description = "another copy of the log, not whole or replaced"
+            findings.note(f"{directory}/{name}", description, FileCheckStatus.NORMAL)
         advice = _log_damage_advice(replay)
         if replay.damage is None:
-            known = expected_log(replay, node.cluster_id, advice)
-            await self._check_snapshot(replay, known, findings)
-            files = log_directory(replay.group_id, replay.generation)
-            findings += await LogCheck(self._root, files, known, self._on_bytes_read).check()
+            log_expectation = expected_log(replay, node.cluster_id, advice)
+            await self._check_snapshot(replay, log_expectation, findings)
+            segment_directory = log_directory(replay.group_id, replay.generation)
+            findings += await LogCheck(
+                self._root, segment_directory, log_expectation, self._on_bytes_read
+            ).check()
             findings += await HistoryCheck(
                 self._root,
                 history_directory(replay.group_id, replay.generation),
                 self._on_bytes_read,
-                identity=known.identity,
+                identity=log_expectation.identity,
                 known=expected_history(group),
                 advice=ONLY_HISTORY_ADVICE if advice == ONLY_COPY_ADVICE else advice,
             ).check()
-        what = f"group {replay.group_id} (topic {topic_id_for_frames(replay.creation)}, partition "
-        what += f"{replay.creation.partition})"
+        description = (
+            f"group {replay.group_id} (topic {topic_id_for_frames(replay.creation)}, partition "
+        )
+        description += f"{replay.creation.partition})"
         if replay.lost_reason is not None:
             findings.add_damage(
-                directory, f"{what} is lost: {replay.lost_reason}", LOST_REPLICA_ADVICE
+                directory, f"{description} is lost: {replay.lost_reason}", LOST_REPLICA_ADVICE
             )
         elif group.damage is not None and not findings.has_damage():
-            findings.add_damage(directory, f"{what} waits for a copy: {group.damage}", advice)
+            findings.add_damage(
+                directory, f"{description} waits for a copy: {group.damage}", advice
+            )
         self._findings += findings
 
     async def _check_snapshot(
-        self, replay: GroupReplay, known: ExpectedLog, findings: FileFindings
+        self, replay: GroupReplay, log_expectation: ExpectedLog, findings: FileFindings
     ) -> None:
         path = snapshot_path(replay.group_id, replay.generation)
         start = replay.start.end
-        assert known.identity is not None
+        assert log_expectation.identity is not None
         try:
-            loaded = await snapshot_file.load(self._disk, path, known.identity)
-            end = loaded[0].end if loaded is not None else None
-            freed = replay.creation.freed_by_snapshots
+            snapshot = await snapshot_file.load(self._disk, path, log_expectation.identity)
+            end = snapshot[0].end if snapshot is not None else None
+            is_freed_by_snapshots = replay.creation.freed_by_snapshots
             snapshot_file.check_reaches_log_start(
-                end, path, known.identity, start, freed_by_snapshots=freed
+                end, path, log_expectation.identity, start, freed_by_snapshots=is_freed_by_snapshots
             )
         except LogCorrupt as error:
             if start > 0:
-                findings.add_damage(path, error.detail, known.advice)
+                findings.add_damage(path, error.detail, log_expectation.advice)
             else:  # The log is complete, so the state machine can be rebuilt from it.
                 findings.note(path, error.detail, FileCheckStatus.REBUILT)
         except OSError as error:
-            findings.add_damage(path, file_error_text(error), known.advice)
+            findings.add_damage(path, file_error_text(error), log_expectation.advice)
         except StorageFailed as error:
             findings.add_damage(path, error.cause, NEWER_VERSION_ADVICE)
         else:
@@ -246,16 +261,16 @@ class DataDirectoryCheck:
                 self._findings.note(f"{GROUPS_DIRECTORY}/{name}", "no log", FileCheckStatus.FOREIGN)
                 continue
             self._on_progress(f"group {group_id}")
-            for below in await self._disk.list_directory(group_directory(group_id)):
-                directory = f"{group_directory(group_id)}/{below}"
+            for subdirectory_name in await self._disk.list_directory(group_directory(group_id)):
+                directory = f"{group_directory(group_id)}/{subdirectory_name}"
                 if not (self._root / directory).is_dir():
                     continue
-                if below.endswith(HISTORY_SUFFIX):
-                    history = HistoryCheck(self._root, directory, self._on_bytes_read)
-                    self._findings += await history.check()
+                if subdirectory_name.endswith(HISTORY_SUFFIX):
+                    history_check = HistoryCheck(self._root, directory, self._on_bytes_read)
+                    self._findings += await history_check.check()
                 else:
-                    log = LogCheck(self._root, directory, None, self._on_bytes_read)
-                    self._findings += await log.check()
+                    log_check = LogCheck(self._root, directory, None, self._on_bytes_read)
+                    self._findings += await log_check.check()
 
 
 class RecoveryOutcome(NamedTuple):
@@ -278,15 +293,15 @@ async def recover_in_memory(
     codec = BatchEntryCodec()
     logs = SegmentLogFactory(resources, node.cluster_id, codec, lambda _: SegmentSettings())
     try:
-        recovered = await StoreRecovery(disk, node.directory_id, logs).run()
+        recovery_result = await StoreRecovery(disk, node.directory_id, logs).run()
     except StorageFailed as error:
         return RecoveryOutcome(None, error.cause)
     except OSError as error:
         return RecoveryOutcome(None, f"{error.filename}: {error.strerror}")
-    for group in recovered.groups:
+    for group in recovery_result.groups:
         if group.segments is not None:
             await group.segments.close()
-    return RecoveryOutcome(recovered, "")
+    return RecoveryOutcome(recovery_result, "")
 
 
 def expected_history(group: RecoveredGroup) -> ExpectedHistory | None:
@@ -303,23 +318,23 @@ def expected_history(group: RecoveredGroup) -> ExpectedHistory | None:
 def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedLog:
     """Return the identity and the range that a log's segment files must have, given its recovery."""
     creation = replay.creation
-    durable = replay.durable_end
+    durable_end = replay.durable_end
     end = replay.valid_file_end
-    active: int | None = None
-    required = False
+    active_base: int | None = None
+    is_active_required = False
     if any(end == start.end for start in replay.starts):
-        active = end
-    elif end >= durable.end.end:
-        active = durable.segment_base
-        required = durable.position > 0
+        active_base = end
+    elif end >= durable_end.end.end:
+        active_base = durable_end.segment_base
+        is_active_required = durable_end.position > 0
     return ExpectedLog(
         SegmentIdentity(
             cluster_id, topic_id_for_frames(creation), creation.partition, creation.group_id
         ),
         min(replay.start.end, end),
         end,
-        active,
-        required,
+        active_base,
+        is_active_required,
         advice,
         creation.slot_bits,
     )
@@ -328,5 +343,7 @@ def expected_log(replay: GroupReplay, cluster_id: int, advice: str) -> ExpectedL
 def _log_damage_advice(replay: GroupReplay) -> str:
     """Return the advice for damage to a log, which depends on whether it has other replicas."""
     replicas = replay.memberships[-1][1].replicas()
-    others = [r for r in replicas if r.replica_id != replay.creation.local_replica_id]
-    return FETCH_FROM_REPLICAS_ADVICE if others else ONLY_COPY_ADVICE
+    other_replicas = [
+        replica for replica in replicas if replica.replica_id != replay.creation.local_replica_id
+    ]
+    return FETCH_FROM_REPLICAS_ADVICE if other_replicas else ONLY_COPY_ADVICE

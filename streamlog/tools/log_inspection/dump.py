@@ -72,7 +72,9 @@ def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, An
                 line["order"] = _cleaning_order_json(order, header.slot_bits)
             if records and not header.control:
                 values = _records_json(header, batch.payload, identity.group_id == METADATA_GROUP)
-                line["values"] = [each for each in values if each["offset"] >= file.start_offset]
+                line["values"] = [
+                    record for record in values if record["offset"] >= file.start_offset
+                ]
             yield line
     except (DamagedSegment, DecodeError) as error:
         raise CommandFailed(f"{path}: {error}") from error

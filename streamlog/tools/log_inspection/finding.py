@@ -66,25 +66,29 @@ class FileFinding:
 class FileFindings(list[FileFinding]):
     """The findings about a data directory, or about some of its files."""
 
-    def note(self, file: str, what: str, verdict: FileCheckStatus = FileCheckStatus.OK) -> None:
+    def note(
+        self, file: str, description: str, verdict: FileCheckStatus = FileCheckStatus.OK
+    ) -> None:
         """Add a finding about a file that is intact, or whose problem needs no action by the operator."""
-        self.append(FileFinding(file, what, verdict))
+        self.append(FileFinding(file, description, verdict))
 
-    def add_damage(self, file: str, what: str, advice: str) -> None:
-        """Add a finding that a file is damaged, with the description `what` and advice for the operator.
+    def add_damage(self, file: str, description: str, advice: str) -> None:
+        """Add a finding that a file is damaged, with its description and advice for the operator.
 
-        If `what` begins with the file's path, that prefix is removed.
+        If `description` begins with the file's path, that prefix is removed.
         """
         self.append(
-            FileFinding(file, what.removeprefix(f"{file}: "), FileCheckStatus.DAMAGED, advice)
+            FileFinding(
+                file, description.removeprefix(f"{file}: "), FileCheckStatus.DAMAGED, advice
+            )
         )
 
-    def add_node_file_damage(self, file: str, what: str) -> None:
+    def add_node_file_damage(self, file: str, description: str) -> None:
         """Add a finding of damage to a file that no other node has, such as the identity file."""
         self.add_damage(
             file,
-            what,
-            NEWER_VERSION_ADVICE if "this version knows" in what else REPLACE_NODE_ADVICE,
+            description,
+            NEWER_VERSION_ADVICE if "this version knows" in description else REPLACE_NODE_ADVICE,
         )
 
     def has_damage(self) -> bool:

@@ -73,7 +73,7 @@ async def read_manifest(
     disk: OverlayDisk,
     directory: str,
     identity: SegmentIdentity | None,
-    known: ExpectedHistory | None,
+    history_expectation: ExpectedHistory | None,
 ) -> HistoryManifest | None:
     """Read the manifest that lists a replica's cleaned files, or return None if there is none.
 
@@ -86,7 +86,7 @@ async def read_manifest(
         manifest = HistoryManifest.decode(content)
     except DecodeError as error:
         raise DamagedFile(path, f"is malformed: {error}") from error
-    if known is not None and manifest.end > known.log_end:
+    if history_expectation is not None and manifest.end > history_expectation.log_end:
         raise DamagedFile(path, "reaches beyond the end of its log")
     return manifest
 
@@ -120,16 +120,18 @@ class HistoryCheck:
     async def check(self) -> FileFindings:
         """Check the manifest and the cleaned files, and return a finding for each, even a missing one."""
         manifest, is_needed = await self._check_manifest()
-        if (known := self._expected_history) and known.order.tier_end > known.order.start:
-            what = (
-                f"offsets {known.order.start} to {known.order.tier_end - 1} are in the object store,"
+        if (
+            history_expectation := self._expected_history
+        ) and history_expectation.order.tier_end > history_expectation.order.start:
+            description = (
+                f"offsets {history_expectation.order.start} to {history_expectation.order.tier_end - 1} are in the object store,"
                 " which was not checked"
             )
-            self._findings.note(self._directory.rpartition("/")[0], what)
-        listed = manifest.files if manifest else ()
-        for info in listed:
+            self._findings.note(self._directory.rpartition("/")[0], description)
+        listed_files = manifest.files if manifest else ()
+        for info in listed_files:
             await self._check_listed_file(info)
-        serials = {info.serial for info in listed}
+        serials = {info.serial for info in listed_files}
         for name in await self._disk.list_directory(self._directory):
             path = f"{self._directory}/{name}"
             if name.endswith(f".{TEMPORARY_SUFFIX}"):
@@ -142,8 +144,8 @@ class HistoryCheck:
                     self._root, path, None, self._on_bytes_read
                 ).check()
             elif int(name) not in serials:
-                what = "is a leftover of the cleaner, which the manifest does not list"
-                self._findings.note(path, what, FileCheckStatus.NORMAL)
+                description = "is a leftover of the cleaner, which the manifest does not list"
+                self._findings.note(path, description, FileCheckStatus.NORMAL)
         return self._findings
 
     async def _check_manifest(self) -> tuple[HistoryManifest | None, bool]:
@@ -152,30 +154,32 @@ class HistoryCheck:
         The second result says whether the cleaned files may hold records that the Raft log no longer has.
         """
         path = f"{self._directory}/{MANIFEST}"
-        known = self._expected_history
+        history_expectation = self._expected_history
         findings = self._findings
         manifest = None
         problem = ""
         try:
             manifest = await read_manifest(
-                self._disk, self._directory, self._segment_identity, known
+                self._disk, self._directory, self._segment_identity, history_expectation
             )
         except UnknownVersion as error:
             findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
             return None, True
         except (DamagedFile, OSError) as error:
             problem = file_error_text(error)
-        if gap := known.describe_gap(manifest) if known else "":
+        if gap := history_expectation.describe_gap(manifest) if history_expectation else "":
             problem = problem or ("ends below the start of the log" if manifest else "is missing")
             findings.add_damage(path, f"{problem}: {gap}", self._damage_advice)
-        elif problem and known:
+        elif problem and history_expectation:
             findings.note(path, f"{problem}; the log has all records", FileCheckStatus.REBUILT)
         elif problem:
             findings.add_damage(path, problem, self._damage_advice)
         elif manifest:
-            what = f"files {len(manifest.files)}, compacted below offset {manifest.compacted_below}"
-            findings.note(path, what)
-        return manifest, bool(gap) or known is None
+            description = (
+                f"files {len(manifest.files)}, compacted below offset {manifest.compacted_below}"
+            )
+            findings.note(path, description)
+        return manifest, bool(gap) or history_expectation is None
 
     async def _check_listed_file(self, info: HistoryFileInfo) -> None:
         path = f"{self._directory}/{cleaned_segment_path(info)}"
@@ -188,22 +192,22 @@ class HistoryCheck:
             size_bytes = (self._root / path).stat().st_size
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
-            what = "is missing" if is_missing else file_error_text(error)
-            findings.add_damage(path, f"{what}; {extent}", self._damage_advice)
+            description = "is missing" if is_missing else file_error_text(error)
+            findings.add_damage(path, f"{description}; {extent}", self._damage_advice)
             return
-        known = ExpectedLog(
+        log_expectation = ExpectedLog(
             self._segment_identity, info.base, info.end, info.end, False, self._damage_advice
         )
-        found = await LogCheck(
-            self._root, path.rpartition("/")[0], known, self._on_bytes_read
+        log_findings = await LogCheck(
+            self._root, path.rpartition("/")[0], log_expectation, self._on_bytes_read
         ).check()
-        for each in found:
-            if each.file != path:
-                findings.append(each)
+        for finding in log_findings:
+            if finding.file != path:
+                findings.append(finding)
             elif size_bytes != info.size_bytes:
-                what = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
-                findings.add_damage(path, f"{what}; {extent}", self._damage_advice)
-            elif each.verdict is FileCheckStatus.DAMAGED:
-                findings.add_damage(path, f"{each.what}; {extent}", self._damage_advice)
+                description = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
+                findings.add_damage(path, f"{description}; {extent}", self._damage_advice)
+            elif finding.verdict is FileCheckStatus.DAMAGED:
+                findings.add_damage(path, f"{finding.what}; {extent}", self._damage_advice)
             else:
-                findings.append(each)
+                findings.append(finding)

@@ -70,41 +70,48 @@ class JournalCheck:
                     self._findings.note(path, "no file of a journal", FileCheckStatus.FOREIGN)
         headers = {sequence: await self._read_header(sequence) for sequence in sequences}
         if self._journal_id is None:
-            known = [header.journal_id for header in headers.values() if header is not None]
-            self._journal_id = known[-1] if known else 0
-        begins = [(each.first_file_sequence, each.first_file_lsn) for each in self._checkpoints]
-        first, first_lsn = begins[0] if begins else (1, 1)
-        if first not in sequences and (sequences or begins):
-            what = "is missing: recovery begins with it"
+            journal_ids = [header.journal_id for header in headers.values() if header is not None]
+            self._journal_id = journal_ids[-1] if journal_ids else 0
+        recovery_starts = [
+            (checkpoint.first_file_sequence, checkpoint.first_file_lsn)
+            for checkpoint in self._checkpoints
+        ]
+        first_sequence, first_lsn = recovery_starts[0] if recovery_starts else (1, 1)
+        if first_sequence not in sequences and (sequences or recovery_starts):
+            description = "is missing: recovery begins with it"
             self._findings.add_damage(
-                journal_file.journal_file_path(first), what, REPLACE_NODE_ADVICE
+                journal_file.journal_file_path(first_sequence), description, REPLACE_NODE_ADVICE
             )
-        begin = first
+        begin_sequence = first_sequence
         begin_lsn = first_lsn
-        for older, lsn in begins[1:]:
-            if older in sequences:
-                begin = older
+        for older_sequence, lsn in recovery_starts[1:]:
+            if older_sequence in sequences:
+                begin_sequence = older_sequence
                 begin_lsn = lsn
-        needed = [sequence for sequence in sequences if sequence >= begin]
-        scan = JournalScan(self._file_reader, self._journal_id, needed, begin_lsn)
+        needed_sequences = [sequence for sequence in sequences if sequence >= begin_sequence]
+        scan = JournalScan(self._file_reader, self._journal_id, needed_sequences, begin_lsn)
         while (flush := await scan.next_flush()) is not None:
             for frame in flush:
-                frames, _ = self._frame_stats.get(frame.file_sequence, (0, 0))
-                self._frame_stats[frame.file_sequence] = frames + 1, frame.header.lsn
+                frame_count, _ = self._frame_stats.get(frame.file_sequence, (0, 0))
+                self._frame_stats[frame.file_sequence] = frame_count + 1, frame.header.lsn
         self._report_gaps(scan)
-        end_sequence = begin
-        end = journal_file.first_frame_offset()
+        end_sequence = begin_sequence
+        end_position = journal_file.first_frame_offset()
         if scan.possibly_unsynced_flushes:
-            last = scan.possibly_unsynced_flushes[-1]
-            end_sequence = last.file_sequence
-            end = last.position + last.length
+            last_flush = scan.possibly_unsynced_flushes[-1]
+            end_sequence = last_flush.file_sequence
+            end_position = last_flush.position + last_flush.length
         for sequence in sequences:
-            await self._report_file(sequence, headers[sequence], first, end_sequence)
-        places = {sequence: journal_file.first_frame_offset() for sequence in sequences}
-        places[end_sequence] = end
+            await self._report_file(sequence, headers[sequence], first_sequence, end_sequence)
+        positions_by_sequence = {
+            sequence: journal_file.first_frame_offset() for sequence in sequences
+        }
+        positions_by_sequence[end_sequence] = end_position
         for sequence in sequences:
             if sequence >= end_sequence:
-                await self._report_torn_end(scan, sequence, places[sequence], running=running)
+                await self._report_torn_end(
+                    scan, sequence, positions_by_sequence[sequence], running=running
+                )
 
     async def _read_header(self, sequence: int) -> FileHeader | None:
         try:
@@ -116,48 +123,54 @@ class JournalCheck:
 
     def _report_gaps(self, scan: JournalScan) -> None:
         """Report the ranges of journal frames that had been fsynced, but can no longer be read."""
-        recovered = self._recovery_result
-        gaps = [*scan.gaps, *(recovered.gaps if recovered is not None else ())]
+        recovery_result = self._recovery_result
+        gaps = [*scan.gaps, *(recovery_result.gaps if recovery_result is not None else ())]
         for gap in {gap.first_lsn: gap for gap in gaps}.values():
-            what = f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} can not be read"
+            description = f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} can not be read"
             if gap.position:
-                what += f" (byte {gap.position})"
-            lost = sum(
+                description += f" (byte {gap.position})"
+            lost_log_count = sum(
                 group.replay.lost_reason is not None
                 and group.replay.checkpointed_lsn < gap.resumed_lsn - 1
-                for group in (recovered.groups if recovered is not None else ())
+                for group in (recovery_result.groups if recovery_result is not None else ())
             )
-            if recovered is not None and not lost:
-                what += "; a checkpoint has what they told"
-                self._findings.note(gap.path, what, FileCheckStatus.REBUILT)
+            if recovery_result is not None and not lost_log_count:
+                description += "; a checkpoint has what they told"
+                self._findings.note(gap.path, description, FileCheckStatus.REBUILT)
             else:
-                if lost:
-                    what += f": the node may have forgotten votes in {lost} logs"
-                self._findings.add_damage(gap.path, what, LOST_REPLICA_ADVICE)
+                if lost_log_count:
+                    description += f": the node may have forgotten votes in {lost_log_count} logs"
+                self._findings.add_damage(gap.path, description, LOST_REPLICA_ADVICE)
 
     async def _report_file(
-        self, sequence: int, header: FileHeader | None, first: int, end_sequence: int
+        self, sequence: int, header: FileHeader | None, first_sequence: int, end_sequence: int
     ) -> None:
         """Add the finding for the journal file with this sequence number.
 
-        Recovery begins with file number `first`, and the last flush is in file number `end_sequence`.
+        Recovery begins with file number `first_sequence`, and the last flush is in file number `end_sequence`.
         """
         path = journal_file.journal_file_path(sequence)
         findings = self._findings
-        wrong = await self._file_problem(sequence, header)
+        problem = await self._file_problem(sequence, header)
         if header is not None and header.version > FORMAT_VERSION:
-            what = f"format version {header.version}; this version knows {FORMAT_VERSION}"
-            findings.add_damage(path, what, NEWER_VERSION_ADVICE)
-        elif not wrong:
-            frames, last_lsn = self._frame_stats.get(sequence, (0, 0))
-            findings.note(path, f"frames {frames}, up to LSN {last_lsn}" if frames else "no frames")
-        elif sequence >= first and sequence >= end_sequence:
-            findings.add_damage(path, wrong, REPLACE_NODE_ADVICE)
-        elif sequence < first and header is not None and header.sequence != sequence:
-            findings.note(path, f"{wrong}: it was being reused", FileCheckStatus.NORMAL)
+            description = f"format version {header.version}; this version knows {FORMAT_VERSION}"
+            findings.add_damage(path, description, NEWER_VERSION_ADVICE)
+        elif not problem:
+            frame_count, last_lsn = self._frame_stats.get(sequence, (0, 0))
+            findings.note(
+                path, f"frames {frame_count}, up to LSN {last_lsn}" if frame_count else "no frames"
+            )
+        elif sequence >= first_sequence and sequence >= end_sequence:
+            findings.add_damage(path, problem, REPLACE_NODE_ADVICE)
+        elif sequence < first_sequence and header is not None and header.sequence != sequence:
+            findings.note(path, f"{problem}: it was being reused", FileCheckStatus.NORMAL)
         else:
-            why = "all frames are whole" if sequence >= first else "a checkpoint has what it told"
-            findings.note(path, f"{wrong}; {why}", FileCheckStatus.REBUILT)
+            explanation = (
+                "all frames are whole"
+                if sequence >= first_sequence
+                else "a checkpoint has what it told"
+            )
+            findings.note(path, f"{problem}; {explanation}", FileCheckStatus.REBUILT)
 
     async def _file_problem(self, sequence: int, header: FileHeader | None) -> str:
         """Return what is wrong with a file's header or size, or an empty string."""
@@ -180,10 +193,10 @@ class JournalCheck:
         if int.from_bytes(head[_LSN_BYTES], "little") != scan.next_lsn:
             return  # These are zeros, or leftovers from before the file was reused.
         path = journal_file.journal_file_path(sequence)
-        what = f"the last flush, byte {position}, is not whole"
+        description = f"the last flush, byte {position}, is not whole"
         if running:
-            what += ": nothing in it was reported durable"
-            self._findings.note(path, what, FileCheckStatus.NORMAL)
+            description += ": nothing in it was reported durable"
+            self._findings.note(path, description, FileCheckStatus.NORMAL)
         else:
-            what += "; a checkpoint has all that was before the stop"
-            self._findings.note(path, what, FileCheckStatus.REBUILT)
+            description += "; a checkpoint has all that was before the stop"
+            self._findings.note(path, description, FileCheckStatus.REBUILT)

@@ -121,29 +121,29 @@ class LogCheck:
     async def check(self) -> FileFindings:
         """Check the log's files, and return a finding for each, including those that are missing."""
         for name in await self._disk.list_directory(self._directory):
-            parsed = parse_file_name(name)
-            if parsed is not None:
-                self._base_positions_by_suffix[parsed[1]].append(parsed[0])
+            base_and_suffix = parse_file_name(name)
+            if base_and_suffix is not None:
+                self._base_positions_by_suffix[base_and_suffix[1]].append(base_and_suffix[0])
             elif name.endswith(f".{TEMPORARY_SUFFIX}"):
                 self._add_note(name, "was being written", FileCheckStatus.NORMAL)
             else:
                 self._add_note(name, "no file of a log", FileCheckStatus.FOREIGN)
-        needed = self._needed_segments()
+        needed_bases = self._needed_segments()
         if self._expected_log is None:
-            self._start = min(needed, default=0)
-        await self._load_state_files(needed)
-        self._check_log_start_is_present(needed)
-        for base, following in zip(needed, [*needed[1:], self._end], strict=False):
-            await self._check_segment(base, following, is_last=base == needed[-1])
-        for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-            for base in self._base_positions_by_suffix[kind]:
-                if base not in needed or base == self._active_segment_base:
+            self._start = min(needed_bases, default=0)
+        await self._load_state_files(needed_bases)
+        self._check_log_start_is_present(needed_bases)
+        for base, expected_end in zip(needed_bases, [*needed_bases[1:], self._end], strict=False):
+            await self._check_segment(base, expected_end, is_last=base == needed_bases[-1])
+        for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+            for base in self._base_positions_by_suffix[suffix]:
+                if base not in needed_bases or base == self._active_segment_base:
                     self._add_note(
-                        file_name(base, kind), "of no sealed segment", FileCheckStatus.NORMAL
+                        file_name(base, suffix), "of no sealed segment", FileCheckStatus.NORMAL
                     )
-        for end, fits in self._state_file_matches.items():
+        for end, is_consistent in self._state_file_matches.items():
             name = file_name(end, STATE_SUFFIX)
-            if fits:
+            if is_consistent:
                 self._add_note(name, f"producers and terms up to {self._position_text(end)}")
             else:
                 self._add_damage(name, "is not what the batches lead to", _STATE_ADVICE)
@@ -156,85 +156,95 @@ class LogCheck:
 
         Segments beyond the recovered end of the log are reported as harmless leftovers.
         """
-        known = self._expected_log
+        log_expectation = self._expected_log
         bases = self._base_positions_by_suffix[SEGMENT_SUFFIX]
-        if known is None:
+        if log_expectation is None:
             if bases and bases[-1] not in self._base_positions_by_suffix[INDEX_SUFFIX]:
                 self._active_segment_base = bases[-1]
             return bases
-        below = [base for base in bases if base < known.end]
+        bases_below_end = [base for base in bases if base < log_expectation.end]
         self._active_segment_base = (
-            known.active_base if known.active_base is not None else max(below, default=0)
+            log_expectation.active_base
+            if log_expectation.active_base is not None
+            else max(bases_below_end, default=0)
         )
-        needed: list[int] = []
+        needed_bases: list[int] = []
         for base in bases:
-            if base < known.end or (known.is_active_required and base == known.active_base):
-                needed.append(base)
+            if base < log_expectation.end or (
+                log_expectation.is_active_required and base == log_expectation.active_base
+            ):
+                needed_bases.append(base)
             else:
                 self._add_note(
                     file_name(base, SEGMENT_SUFFIX),
-                    f"above {self._position_text(known.end)}, up to which files are believed: what counts "
+                    f"above {self._position_text(log_expectation.end)}, up to which files are believed: what counts "
                     "of it is in the journal",
                     FileCheckStatus.NORMAL,
                 )
-        return needed
+        return needed_bases
 
-    def _check_log_start_is_present(self, needed: list[int]) -> None:
-        known = self._expected_log
-        if known is None:
+    def _check_log_start_is_present(self, needed_bases: list[int]) -> None:
+        log_expectation = self._expected_log
+        if log_expectation is None:
             return
-        first = min([*needed, known.end])
-        if first > known.start:
+        first_position = min([*needed_bases, log_expectation.end])
+        if first_position > log_expectation.start:
             self._add_damage(
-                file_name(known.start, SEGMENT_SUFFIX),
-                f"{self._missing_range_text(known.start, first)}: no segment holds them",
+                file_name(log_expectation.start, SEGMENT_SUFFIX),
+                f"{self._missing_range_text(log_expectation.start, first_position)}: no segment holds them",
             )
-        active = known.active_base
-        if known.is_active_required and active == known.end and active not in needed:
-            self._add_damage(file_name(active, SEGMENT_SUFFIX), "is missing")
+        active_base = log_expectation.active_base
+        if (
+            log_expectation.is_active_required
+            and active_base == log_expectation.end
+            and active_base not in needed_bases
+        ):
+            self._add_damage(file_name(active_base, SEGMENT_SUFFIX), "is missing")
 
-    async def _check_segment(self, base: int, following: int | None, *, is_last: bool) -> None:
+    async def _check_segment(self, base: int, expected_end: int | None, *, is_last: bool) -> None:
         name = file_name(base, SEGMENT_SUFFIX)
         index = await self._load_index(base) if base != self._active_segment_base else None
-        batches = records = 0
+        batch_count = record_count = 0
         try:
             known_bits = None if self._expected_log is None else self._expected_log.slot_bits
             segment = SegmentBatchReader(self._path / name, self._on_bytes_read, known_bits)
             if segment.slot_bits is not None:
                 self._slot_bits = segment.slot_bits
             self._check_identity(segment, base)
-            rebuilt = RebuiltIndex(base, segment.head, index) if index is not None else None
+            rebuilt_index = RebuiltIndex(base, segment.head, index) if index is not None else None
             if base == 0:
                 self._computed_state = LogState()
             await self._verify_state_file(base)
-            for batch in segment.batches(following):
-                batches += 1
-                records += 0 if batch.header.control else batch.header.record_count
+            for batch in segment.batches(expected_end):
+                batch_count += 1
+                record_count += 0 if batch.header.control else batch.header.record_count
                 self._apply_batch_to_state(batch)
                 if (end := batch.header.raft_positions()[1]) in self._state_file_matches:
                     await self._verify_state_file(end)
-                if rebuilt is not None:
-                    rebuilt.add(batch)
+                if rebuilt_index is not None:
+                    rebuilt_index.add(batch)
         except (DamagedSegment, OSError) as error:
             self._computed_state = None
-            self._report_segment_error(name, error, following, is_last=is_last)
+            self._report_segment_error(name, error, expected_end, is_last=is_last)
             return
-        if following is not None and segment.end != following:
+        if expected_end is not None and segment.end != expected_end:
             self._computed_state = None
-            self._report_gap(name, segment.end, following, is_last=is_last)
+            self._report_gap(name, segment.end, expected_end, is_last=is_last)
         else:
-            what = (
+            description = (
                 f"group {segment.info.identity.group_id}, {segment.range_text}: "
-                f"batches {batches}, records {records}"
+                f"batches {batch_count}, records {record_count}"
             )
-            extra = segment.size - segment.position
-            if following is not None and extra:
-                what += f"; the {extra} bytes above are not believed and will be cut off"
-                self._add_note(name, what, FileCheckStatus.NORMAL)
+            extra_bytes = segment.size - segment.position
+            if expected_end is not None and extra_bytes:
+                description += (
+                    f"; the {extra_bytes} bytes above are not believed and will be cut off"
+                )
+                self._add_note(name, description, FileCheckStatus.NORMAL)
             else:
-                self._add_note(name, what)
-        if index is not None and rebuilt is not None:
-            self._report_index_match(base, index, rebuilt, segment)
+                self._add_note(name, description)
+        if index is not None and rebuilt_index is not None:
+            self._report_index_match(base, index, rebuilt_index, segment)
 
     def _check_identity(self, segment: SegmentBatchReader, base: int) -> None:
         identity = segment.info.identity
@@ -249,31 +259,33 @@ class LogCheck:
             raise DamagedSegment(f"begins at {self._position_text(segment.info.base_offset)}")
 
     def _report_segment_error(
-        self, name: str, error: DamagedSegment | OSError, following: int | None, *, is_last: bool
+        self, name: str, error: DamagedSegment | OSError, expected_end: int | None, *, is_last: bool
     ) -> None:
-        what = file_error_text(error)
-        if following is not None and following <= self._start:
+        description = file_error_text(error)
+        if expected_end is not None and expected_end <= self._start:
             self._add_note(
-                name, f"{what}; below the log's start, nothing needs it", FileCheckStatus.NORMAL
+                name,
+                f"{description}; below the log's start, nothing needs it",
+                FileCheckStatus.NORMAL,
             )
         elif self._expected_log is None and is_last and isinstance(error, TornSegment):
-            self._add_note(name, f"{what}: the node cuts it off", FileCheckStatus.NORMAL)
+            self._add_note(name, f"{description}: the node cuts it off", FileCheckStatus.NORMAL)
         else:
-            self._add_damage(name, what)
+            self._add_damage(name, description)
 
-    def _report_gap(self, name: str, end: int, following: int, *, is_last: bool) -> None:
-        if following <= self._start:
+    def _report_gap(self, name: str, end: int, expected_end: int, *, is_last: bool) -> None:
+        if expected_end <= self._start:
             self._add_note(name, "below the log's start, and not whole", FileCheckStatus.NORMAL)
             return
-        if end > following:
-            following_text = self._position_text(following)
+        if end > expected_end:
+            expected_end_text = self._position_text(expected_end)
             self._add_damage(
                 name,
-                f"goes up to {self._position_text(end)}, into the segment from {following_text} on",
+                f"goes up to {self._position_text(end)}, into the segment from {expected_end_text} on",
             )
             return
         end = max(end, self._start)
-        missing = self._missing_range_text(end, following)
+        missing_range_text = self._missing_range_text(end, expected_end)
         if (
             any(
                 end in self._base_positions_by_suffix[kind]
@@ -282,28 +294,33 @@ class LogCheck:
             and not is_last
         ):
             self._add_note(name, f"up to {self._position_text(end)}")
-            self._add_damage(file_name(end, SEGMENT_SUFFIX), f"the file is gone: {missing}")
+            self._add_damage(
+                file_name(end, SEGMENT_SUFFIX), f"the file is gone: {missing_range_text}"
+            )
             return
-        what = "the checkpoint says" if is_last else "the next segment begins at"
-        following >>= self._slot_bits or 0
-        self._add_damage(name, f"ends at {self._position_text(end)}, {what} {following}: {missing}")
+        expectation_text = "the checkpoint says" if is_last else "the next segment begins at"
+        expected_end >>= self._slot_bits or 0
+        self._add_damage(
+            name,
+            f"ends at {self._position_text(end)}, {expectation_text} {expected_end}: {missing_range_text}",
+        )
 
     # Indexes.
 
     async def _load_index(self, base: int) -> SegmentIndex | None:
         contents: list[bytes] = []
-        for kind, magic in (
+        for suffix, magic in (
             (INDEX_SUFFIX, OFFSET_INDEX_MAGIC),
             (TIME_INDEX_SUFFIX, TIME_INDEX_MAGIC),
         ):
-            name = file_name(base, kind)
+            name = file_name(base, suffix)
             path = self._log_path(name)
-            sealed = await self._read_or_report(
+            sealed_file = await self._read_or_report(
                 name, read_sealed(self._disk, path, magic, INDEX_VERSION)
             )
-            if sealed is not None:
-                contents.append(sealed.content)
-            elif base not in self._base_positions_by_suffix[kind]:
+            if sealed_file is not None:
+                contents.append(sealed_file.content)
+            elif base not in self._base_positions_by_suffix[suffix]:
                 self._add_note(name, "is missing", FileCheckStatus.REBUILT)
         if len(contents) < 2:
             return None
@@ -315,29 +332,33 @@ class LogCheck:
             return None
 
     def _report_index_match(
-        self, base: int, saved: SegmentIndex, rebuilt: RebuiltIndex, segment: SegmentBatchReader
+        self,
+        base: int,
+        saved_index: SegmentIndex,
+        rebuilt_index: RebuiltIndex,
+        segment: SegmentBatchReader,
     ) -> None:
         name = file_name(base, INDEX_SUFFIX)
-        rebuilt.seal(segment.end, segment.position)
-        if (saved.offsets[-1], saved.positions[-1]) != (segment.end, segment.size):
+        rebuilt_index.seal(segment.end, segment.position)
+        if (saved_index.offsets[-1], saved_index.positions[-1]) != (segment.end, segment.size):
             # The node notices this itself, and rebuilds the index.
             self._add_note(name, "does not fit its segment", FileCheckStatus.REBUILT)
-        elif (saved.encode_offset_index(), saved.encode_time_index()) != (
-            rebuilt.encode_offset_index(),
-            rebuilt.encode_time_index(),
+        elif (saved_index.encode_offset_index(), saved_index.encode_time_index()) != (
+            rebuilt_index.encode_offset_index(),
+            rebuilt_index.encode_time_index(),
         ):
             self._add_damage(name, "ends as its segment does, but does not fit it", INDEX_ADVICE)
         else:
-            for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-                self._add_note(file_name(base, kind), "fits its segment")
+            for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+                self._add_note(file_name(base, suffix), "fits its segment")
 
     # States.
 
-    async def _load_state_files(self, needed: list[int]) -> None:
-        first = min(needed, default=self._start)
+    async def _load_state_files(self, needed_bases: list[int]) -> None:
+        first_base = min(needed_bases, default=self._start)
         for end in self._base_positions_by_suffix[STATE_SUFFIX]:
             name = file_name(end, STATE_SUFFIX)
-            if end < first or (self._end is not None and end > self._end):
+            if end < first_base or (self._end is not None and end > self._end):
                 self._add_note(name, "of what the files do not hold", FileCheckStatus.NORMAL)
             elif await self._load_state(end) is not None:
                 self._state_file_matches[end] = True
@@ -358,42 +379,46 @@ class LogCheck:
         )
         if content is None:
             return None
-        state, found = restore_log_state(content, name)
-        if found != end:
-            raise DamagedFile(name, f"ends at {self._position_text(found)}")
+        state, saved_end = restore_log_state(content, name)
+        if saved_end != end:
+            raise DamagedFile(name, f"ends at {self._position_text(saved_end)}")
         return state
 
     def _apply_batch_to_state(self, batch: ValidatedBatch) -> None:
-        computed = self._computed_state
-        if computed is not None and batch.header.term < computed.last_term:
-            computed = self._computed_state = None
-        if computed is not None:
-            computed.apply(batch.header, batch.frame)
+        computed_state = self._computed_state
+        if computed_state is not None and batch.header.term < computed_state.last_term:
+            computed_state = self._computed_state = None
+        if computed_state is not None:
+            computed_state.apply(batch.header, batch.frame)
 
     async def _verify_state_file(self, end: int) -> None:
         """Check that the `.state` file at position `end` agrees with the batches read so far.
 
         If it does, the following batches are applied to the file's state.
         """
-        computed = self._computed_state
-        saved = await self._load_state(end) if end in self._state_file_matches else None
-        if saved is None:
+        computed_state = self._computed_state
+        saved_state = await self._load_state(end) if end in self._state_file_matches else None
+        if saved_state is None:
             return
-        found = saved.freeze(end)
-        expected = computed.freeze(end) if computed is not None else None
-        if computed is not None and found is not None and expected is not None:
+        saved_snapshot = saved_state.freeze(end)
+        computed_snapshot = computed_state.freeze(end) if computed_state is not None else None
+        if (
+            computed_state is not None
+            and saved_snapshot is not None
+            and computed_snapshot is not None
+        ):
             self._state_file_matches[end] = (
-                found.producers == expected.producers
-                and found.data_end == expected.data_end
-                and (found.transactions or NO_TRANSACTIONS).open
-                == (expected.transactions or NO_TRANSACTIONS).open
+                saved_snapshot.producers == computed_snapshot.producers
+                and saved_snapshot.data_end == computed_snapshot.data_end
+                and (saved_snapshot.transactions or NO_TRANSACTIONS).open
+                == (computed_snapshot.transactions or NO_TRANSACTIONS).open
                 and (
-                    saved.last_term == computed.last_term
-                    or 0 in {saved.last_term, computed.last_term}
+                    saved_state.last_term == computed_state.last_term
+                    or 0 in {saved_state.last_term, computed_state.last_term}
                 )
             )
         if self._state_file_matches[end]:
-            self._computed_state = saved
+            self._computed_state = saved_state
 
     # The report.
 
@@ -412,11 +437,11 @@ class LogCheck:
         return f"{self._directory}/{name}"
 
     async def _read_or_report(
-        self, name: str, reading: Coroutine[Any, Any, Result]
+        self, name: str, read_operation: Coroutine[Any, Any, Result]
     ) -> Result | None:
-        """Await `reading`, which reads the file `name`. If that fails, add a finding and return None."""
+        """Await `read_operation`, which reads the file `name`. If that fails, add a finding and return None."""
         try:
-            return await reading
+            return await read_operation
         except UnknownVersion as error:
             self._add_damage(name, error.detail, NEWER_VERSION_ADVICE)
         except (DamagedFile, OSError) as error:
@@ -424,16 +449,16 @@ class LogCheck:
         return None
 
     def _add_note(
-        self, name: str, what: str, verdict: FileCheckStatus = FileCheckStatus.OK
+        self, name: str, description: str, verdict: FileCheckStatus = FileCheckStatus.OK
     ) -> None:
-        self._findings.note(self._log_path(name), what, verdict)
+        self._findings.note(self._log_path(name), description, verdict)
 
-    def _add_damage(self, name: str, what: str, advice: str | None = None) -> None:
+    def _add_damage(self, name: str, description: str, advice: str | None = None) -> None:
         if advice is None:
             advice = (
                 self._expected_log.advice if self._expected_log is not None else VERIFY_NODE_ADVICE
             )
-        self._findings.add_damage(self._log_path(name), what, advice)
+        self._findings.add_damage(self._log_path(name), description, advice)
 
 
 class RebuiltIndex(SegmentIndex):

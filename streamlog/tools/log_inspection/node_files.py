@@ -28,15 +28,18 @@ async def check_node_identity(
 ) -> DataDirectoryIdentity | None:
     """Check the node's identity file, and return its content, or None if it is missing or damaged."""
     try:
-        found = await load_identity(disk)
+        node_identity = await load_identity(disk)
     except (IdentityRefused, OSError) as error:
         findings.add_node_file_damage(identity.PATH, file_error_text(error))
         return None
-    if found is None:
+    if node_identity is None:
         findings.add_node_file_damage(identity.PATH, "is missing")
     else:
-        findings.note(identity.PATH, f"node {found.node_id} of cluster {found.cluster_id:032x}")
-    return found
+        findings.note(
+            identity.PATH,
+            f"node {node_identity.node_id} of cluster {node_identity.cluster_id:032x}",
+        )
+    return node_identity
 
 
 async def check_local_state(
@@ -69,8 +72,10 @@ async def check_local_state(
         )
         return None
     elif cluster_id not in {0, bootstrap_record.cluster_id}:
-        found = f"is of cluster {bootstrap_record.cluster_id:032x}"
-        findings.add_node_file_damage(path, f"{found}, the node of cluster {cluster_id:032x}")
+        cluster_mismatch_text = f"is of cluster {bootstrap_record.cluster_id:032x}"
+        findings.add_node_file_damage(
+            path, f"{cluster_mismatch_text}, the node of cluster {cluster_id:032x}"
+        )
         return None
     else:
         findings.note(path, f"replicas up to metadata offset {state.created_through}")
@@ -88,36 +93,36 @@ async def check_checkpoints(
     The node's recovery starts from the newest valid checkpoint.
     """
     directory_id = node.directory_id if node is not None else None
-    sound: list[storage_pb2.Checkpoint] = []
-    damaged: list[tuple[str, str]] = []
+    valid_checkpoints: list[storage_pb2.Checkpoint] = []
+    damaged_files: list[tuple[str, str]] = []
     names = await OverlayDisk(root).list_directory(checkpoint.DIRECTORY)
     for name in reversed(names):
         path = f"{checkpoint.DIRECTORY}/{name}"
         disk = OverlayDisk(root, on_read)
         try:
-            for other in names:
-                if other != name and other.endswith(".checkpoint"):
-                    await disk.remove(f"{checkpoint.DIRECTORY}/{other}")
+            for other_name in names:
+                if other_name != name and other_name.endswith(".checkpoint"):
+                    await disk.remove(f"{checkpoint.DIRECTORY}/{other_name}")
             message = (await checkpoint.load_newest(disk, directory_id)).message
         except UnknownVersion as error:
             findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
         except (StorageFailed, OSError) as error:
-            what = file_error_text(error)
-            damaged.append((path, what.partition(f"{path}: ")[2] or what))
+            description = file_error_text(error)
+            damaged_files.append((path, description.partition(f"{path}: ")[2] or description))
         else:
             if message is not None:
-                sound.append(message)
-                what = f"logs {len(message.groups)}, journal up to LSN {message.begin_lsn}"
-                findings.note(path, what + (", clean stop" * message.clean_stop))
+                valid_checkpoints.append(message)
+                description = f"logs {len(message.groups)}, journal up to LSN {message.begin_lsn}"
+                findings.note(path, description + (", clean stop" * message.clean_stop))
             elif name.endswith(".tmp"):
                 findings.note(path, "was being written", FileCheckStatus.NORMAL)
             else:
                 findings.note(path, "no checkpoint", FileCheckStatus.FOREIGN)
-    for path, what in damaged:
-        if sound:
+    for path, description in damaged_files:
+        if valid_checkpoints:
             findings.note(
-                path, f"{what}; the node begins with the other one", FileCheckStatus.REBUILT
+                path, f"{description}; the node begins with the other one", FileCheckStatus.REBUILT
             )
         else:
-            findings.add_node_file_damage(path, what)
-    return sound
+            findings.add_node_file_damage(path, description)
+    return valid_checkpoints

@@ -108,12 +108,12 @@ class OverlayDisk:
             names = {entry.name for entry in (self._root / path).iterdir()}
         except FileNotFoundError:
             names = set()
-        changed = dict.fromkeys(self._directories, True)
-        changed |= {name: file is not None for name, file in self._files.items()}
-        for below, is_there in changed.items():
-            parent, _, name = below.rpartition("/")
+        presence_by_path = dict.fromkeys(self._directories, True)
+        presence_by_path |= {name: file is not None for name, file in self._files.items()}
+        for changed_path, is_present in presence_by_path.items():
+            parent, _, name = changed_path.rpartition("/")
             if parent == path:
-                (names.add if is_there else names.discard)(name)
+                (names.add if is_present else names.discard)(name)
         return sorted(names)
 
     async def make_directory(self, path: str) -> None:

@@ -134,21 +134,23 @@ class SegmentBatchReader:
         with self._path.open("rb") as file:
             file.seek(self.position)
             chunk = b""
-            at = 0
+            chunk_position = 0
             while (stop_offset is None or self.end < stop_offset) and self.position < self.size:
-                chunk, at = self._read_at_least(file, chunk, at, FRAME_LENGTH_END)
-                if chunk[at] == FOOTER_TAG:
-                    self._check_footer(chunk[at:] + file.read())
+                chunk, chunk_position = self._read_at_least(
+                    file, chunk, chunk_position, FRAME_LENGTH_END
+                )
+                if chunk[chunk_position] == FOOTER_TAG:
+                    self._check_footer(chunk[chunk_position:] + file.read())
                     return
                 try:
-                    length = frame_length(chunk, at)
+                    length = frame_length(chunk, chunk_position)
                     if length is None or self.position + length > self.size:
                         raise TornSegment(
                             f"the file ends within the batch at byte {self.position}, "
                             f"{position_text(self.end, self.slot_bits)}"
                         )
-                    chunk, at = self._read_at_least(file, chunk, at, length)
-                    batch = self._validate_frame(chunk[at : at + length])
+                    chunk, chunk_position = self._read_at_least(file, chunk, chunk_position, length)
+                    batch = self._validate_frame(chunk[chunk_position : chunk_position + length])
                 except CorruptFrame as error:
                     raise DamagedSegment(
                         f"byte {self.position}, {position_text(self.end, self.slot_bits)}: "
@@ -156,21 +158,21 @@ class SegmentBatchReader:
                     ) from error
                 _, self.end = batch.header.raft_positions()
                 self.position += length
-                at += length
+                chunk_position += length
                 yield batch
 
     def _read_at_least(
-        self, file: BinaryIO, chunk: bytes, at: int, length: int
+        self, file: BinaryIO, chunk: bytes, chunk_position: int, length: int
     ) -> tuple[bytes, int]:
-        """Refill the buffer `chunk` if it has fewer than `length` bytes after the index `at`.
+        """Refill the buffer `chunk` if it has fewer than `length` bytes after the index `chunk_position`.
 
         Return the buffer and the new index. At the end of the file, the buffer may still be too short.
         """
-        if len(chunk) - at >= length:
-            return chunk, at
-        more = file.read(max(CHUNK_BYTES, length))
-        self._on_bytes_read(len(more))
-        return chunk[at:] + more, 0
+        if len(chunk) - chunk_position >= length:
+            return chunk, chunk_position
+        next_chunk = file.read(max(CHUNK_BYTES, length))
+        self._on_bytes_read(len(next_chunk))
+        return chunk[chunk_position:] + next_chunk, 0
 
     def _validate_frame(self, frame: bytes) -> ValidatedBatch:
         header = read_header(frame)
@@ -189,10 +191,10 @@ class SegmentBatchReader:
         self._last_term = header.term
         return batch
 
-    def _check_footer(self, rest: bytes) -> None:
+    def _check_footer(self, footer_bytes: bytes) -> None:
         """Verify the checksum of the segment's footer. Files of earlier versions have no footer."""
         try:
-            footer = batch_pb2.BatchSet.FromString(rest).footer
+            footer = batch_pb2.BatchSet.FromString(footer_bytes).footer
         except DecodeError as error:
             raise DamagedSegment(f"byte {self.position}: no footer: {error}") from error
         if google_crc32c.value(footer.state) != footer.crc32c:

@@ -57,34 +57,38 @@ class LogVerification:
             raise CommandFailed(f"{error.filename}: {error.strerror}", EXIT_USAGE) from error
 
     def _check_directory(self, path: Path) -> None:
-        nodes = [path] if is_data_directory(path) else []
-        nodes = nodes or [below for below in sorted(path.iterdir()) if is_data_directory(below)]
-        logs = (
+        data_directories = [path] if is_data_directory(path) else []
+        data_directories = data_directories or [
+            child for child in sorted(path.iterdir()) if is_data_directory(child)
+        ]
+        log_directories = (
             []
-            if nodes
+            if data_directories
             else sorted({_directory_to_check(file, path) for file in path.rglob("*.segment")})
         )
-        if not nodes and not logs:
-            expected = ", ".join((*NODE_FILES, *(f"{name}/" for name in NODE_DIRECTORIES)))
+        if not data_directories and not log_directories:
+            expected_names_text = ", ".join(
+                (*NODE_FILES, *(f"{name}/" for name in NODE_DIRECTORIES))
+            )
             raise CommandFailed(
-                f"{path} is not the data directory of a node, which has {expected}; and it holds no "
+                f"{path} is not the data directory of a node, which has {expected_names_text}; and it holds no "
                 "segment files (*.segment)",
                 EXIT_USAGE,
             )
-        for root in nodes:
+        for root in data_directories:
             with lock_data_directory(root):
                 check = DataDirectoryCheck(
                     root, self._on_bytes_read, partial(self._begin_step, root)
                 )
                 self._add_findings(root, asyncio.run(check.check()))
-        for directory in logs:
+        for directory in log_directories:
             self._begin_step(directory, "segments")
-            files = (
+            directory_check = (
                 HistoryCheck(directory, ".", self._on_bytes_read)
                 if directory.resolve().suffix == HISTORY_SUFFIX
                 else LogCheck(directory, ".", None, self._on_bytes_read)
             )
-            self._add_findings(directory, asyncio.run(files.check()))
+            self._add_findings(directory, asyncio.run(directory_check.check()))
 
     def _check_file(self, path: Path) -> None:
         self._begin_step(path, "one file")
@@ -102,10 +106,10 @@ class LogVerification:
         self._add_findings(path.parent, findings)
 
     def _add_findings(self, root: Path, findings: FileFindings) -> None:
-        self.findings += [replace(each, file=str(root / each.file)) for each in findings]
+        self.findings += [replace(finding, file=str(root / finding.file)) for finding in findings]
 
-    def _begin_step(self, path: Path, what: str) -> None:
-        self._current_step = f"{path}: {what}"
+    def _begin_step(self, path: Path, step_name: str) -> None:
+        self._current_step = f"{path}: {step_name}"
         self._show_progress()
 
     def _on_bytes_read(self, size_bytes: int) -> None:
@@ -118,11 +122,11 @@ class LogVerification:
         self._show_status(f"{self._current_step}; {format_size(self.read_bytes)} read")
 
 
-def _directory_to_check(segment: Path, below: Path) -> Path:
-    """Return the directory to check for a segment file that was found under `below`.
+def _directory_to_check(segment: Path, search_root: Path) -> Path:
+    """Return the directory to check for a segment file that was found under `search_root`.
 
     That is the file's own directory or, for a file of cleaned records, the directory with their manifest.
     """
     history = segment.parent.parent
-    is_history = segment.parent != below and history.resolve().suffix == HISTORY_SUFFIX
+    is_history = segment.parent != search_root and history.resolve().suffix == HISTORY_SUFFIX
     return history if is_history else segment.parent

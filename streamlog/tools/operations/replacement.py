@@ -35,60 +35,70 @@ WaitForTracker = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
 """A function that waits for a tracker to finish. The string is the advice for a timeout."""
 
 
-async def plan_replacement(admin: Admin, old: int, new: int) -> list[str]:
-    """Describe the remaining steps for replacing node `old` with `new`, without running them.
+async def plan_replacement(admin: Admin, old_node_id: int, new_node_id: int) -> list[str]:
+    """Describe the remaining steps for replacing node `old_node_id` with `new_node_id`, without running them.
 
     Raises ClientError or CommandFailed.
     """
     cluster = await admin.describe_cluster()
-    if find_node(cluster, old) is None:
-        await admin.remove_node(old, validate_only=True)
-        return [f"node {old} is removed already"]
-    if find_node(cluster, new) is None:
+    if find_node(cluster, old_node_id) is None:
+        await admin.remove_node(old_node_id, validate_only=True)
+        return [f"node {old_node_id} is removed already"]
+    if find_node(cluster, new_node_id) is None:
         controllers = controllers_setting(cluster, controllers_of(cluster))
         raise CommandFailed(
-            f"node {new} is not registered; start it with an empty data directory: streamlog"
-            f" server --node-id {new} --controllers {controllers}"
+            f"node {new_node_id} is not registered; start it with an empty data directory: streamlog"
+            f" server --node-id {new_node_id} --controllers {controllers}"
         )
     steps = []
-    if wanted := _controllers_after_replacement(cluster, old, new):
-        await admin.set_controllers(wanted, validate_only=True)
-        steps.append(f"would make node {new} a controller in the place of node {old}")
-    replica_count = await admin.drain_node(old, replacement_node_id=new, validate_only=True)
+    if new_controllers := _controllers_after_replacement(cluster, old_node_id, new_node_id):
+        await admin.set_controllers(new_controllers, validate_only=True)
+        steps.append(
+            f"would make node {new_node_id} a controller in the place of node {old_node_id}"
+        )
+    replica_count = await admin.drain_node(
+        old_node_id, replacement_node_id=new_node_id, validate_only=True
+    )
     return [
         *steps,
-        f"would let node {new} take over {format_count(replica_count, 'replica')}",
-        f"would remove node {old}",
+        f"would let node {new_node_id} take over {format_count(replica_count, 'replica')}",
+        f"would remove node {old_node_id}",
     ]
 
 
 async def run_replacement(
-    admin: Admin, old: int, new: int, wait: WaitForTracker, note: NoteCallback
+    admin: Admin, old_node_id: int, new_node_id: int, wait: WaitForTracker, note: NoteCallback
 ) -> AsyncIterator[str]:
-    """Replace node `old` with `new`, and yield a line of text for each completed step.
+    """Replace node `old_node_id` with `new_node_id`, and yield a line of text for each completed step.
 
     Steps that an earlier run completed are skipped. Raises ClientError or CommandFailed.
     """
     cluster = await admin.describe_cluster()
-    if find_node(cluster, old) is None:
-        yield f"node {old} is removed already"
+    if find_node(cluster, old_node_id) is None:
+        yield f"node {old_node_id} is removed already"
         return
-    wanted = _controllers_after_replacement(cluster, old, new)
-    if wanted:
-        await admin.set_controllers(wanted)
-        yield f"node {new} is a controller in the place of node {old}"
-        note(reconfigure_instructions(controllers_setting(cluster, wanted)))
+    new_controllers = _controllers_after_replacement(cluster, old_node_id, new_node_id)
+    if new_controllers:
+        await admin.set_controllers(new_controllers)
+        yield f"node {new_node_id} is a controller in the place of node {old_node_id}"
+        note(reconfigure_instructions(controllers_setting(cluster, new_controllers)))
     # Wait even if an interrupted run made the change. The old node may be needed until it is
     # complete.
-    await wait(VoterTracker(admin, wanted or controllers_of(cluster)), RESUME_HINT)
-    replica_count = await admin.drain_node(old, replacement_node_id=new)
-    await wait(DrainTracker(admin, old), f"{WATCH_HINT}; then {RESUME_HINT}")
-    yield f"node {new} took over {format_count(replica_count, 'replica')}"
-    await admin.remove_node(old)
-    yield f"node {old} is removed; if its process runs, stop it"
+    await wait(VoterTracker(admin, new_controllers or controllers_of(cluster)), RESUME_HINT)
+    replica_count = await admin.drain_node(old_node_id, replacement_node_id=new_node_id)
+    await wait(DrainTracker(admin, old_node_id), f"{WATCH_HINT}; then {RESUME_HINT}")
+    yield f"node {new_node_id} took over {format_count(replica_count, 'replica')}"
+    await admin.remove_node(old_node_id)
+    yield f"node {old_node_id} is removed; if its process runs, stop it"
 
 
-def _controllers_after_replacement(cluster: ClusterDescription, old: int, new: int) -> list[int]:
-    """Return the controllers with `new` in place of `old`, or [] if `old` is not a controller."""
-    present = controllers_of(cluster)
-    return sorted({new, *present} - {old}) if old in present else []
+def _controllers_after_replacement(
+    cluster: ClusterDescription, old_node_id: int, new_node_id: int
+) -> list[int]:
+    """Return the controllers with `new_node_id` in place of `old_node_id`, or [] if `old_node_id` is not a controller."""
+    current_controllers = controllers_of(cluster)
+    return (
+        sorted({new_node_id, *current_controllers} - {old_node_id})
+        if old_node_id in current_controllers
+        else []
+    )

@@ -25,23 +25,25 @@ async def find_stop_risks(admin: Admin, nodes: NodeSelection) -> list[str]:
 
     Raises ClientError or CommandFailed.
     """
-    refused = await maintenance_refusal(admin, nodes)
-    found = [] if refused is None else [refused]
+    refusal = await maintenance_refusal(admin, nodes)
+    risks = [] if refusal is None else [refusal]
     cluster = await admin.describe_cluster()
-    live = {each.node_id for each in cluster.nodes if each.live}
-    stopping = live.intersection(nodes.node_ids)
-    if not stopping:
-        return found
+    live_node_ids = {node.node_id for node in cluster.nodes if node.live}
+    stopping_node_ids = live_node_ids.intersection(nodes.node_ids)
+    if not stopping_node_ids:
+        return risks
     replicas = await admin.describe_replicas()
-    stored = group_by_partition(replicas)
-    topics = dict.fromkeys(each.topic for each in replicas if each.node_id in stopping)
+    replicas_by_partition = group_by_partition(replicas)
+    topics = dict.fromkeys(
+        replica.topic for replica in replicas if replica.node_id in stopping_node_ids
+    )
     for topic in topics:
         for partition in (await admin.describe_topic(topic)).partitions:
-            known = stored.get((topic, partition.partition), ())
-            risk = _partition_risk(partition, known, stopping, live)
+            partition_replicas = replicas_by_partition.get((topic, partition.partition), ())
+            risk = _partition_risk(partition, partition_replicas, stopping_node_ids, live_node_ids)
             if risk:
-                found.append(f"{topic}/{partition.partition} {risk}")
-    return found
+                risks.append(f"{topic}/{partition.partition} {risk}")
+    return risks
 
 
 async def maintenance_refusal(admin: Admin, nodes: NodeSelection) -> str | None:
@@ -63,9 +65,9 @@ async def maintenance_refusal(admin: Admin, nodes: NodeSelection) -> str | None:
 
 def _partition_risk(
     partition: PartitionDescription,
-    stored: Sequence[ReplicaDescription],
-    stopping: set[int],
-    live: set[int],
+    replicas: Sequence[ReplicaDescription],
+    stopping_node_ids: set[int],
+    live_node_ids: set[int],
 ) -> str:
     """Return why a partition is not ready for the nodes to stop, or "" if there is nothing to report.
 
@@ -73,13 +75,17 @@ def _partition_risk(
     is not reported here, because `maintenance_refusal` reports that.
     """
     members = partition.replica_node_ids
-    if stopping.isdisjoint((*members, *partition.leaving_node_ids)):
+    if stopping_node_ids.isdisjoint((*members, *partition.leaving_node_ids)):
         return ""
     if partition.moving:  # A moving partition always counts as a risk.
         return "is on its way to other nodes: wait until that is done"
-    if 2 * len(live & set(members) - stopping) <= len(members):
+    if 2 * len(live_node_ids & set(members) - stopping_node_ids) <= len(members):
         return ""
-    ready = [each for each in in_sync_node_ids(stored) if each in members and each not in stopping]
-    if 2 * len(ready) > len(members):
+    caught_up_node_ids = [
+        node_id
+        for node_id in in_sync_node_ids(replicas)
+        if node_id in members and node_id not in stopping_node_ids
+    ]
+    if 2 * len(caught_up_node_ids) > len(members):
         return ""
-    return f"is on nodes {join_node_ids(members)}, and of the others {join_node_ids(ready)} have caught up"
+    return f"is on nodes {join_node_ids(members)}, and of the others {join_node_ids(caught_up_node_ids)} have caught up"

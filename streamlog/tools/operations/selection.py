@@ -48,5 +48,5 @@ async def select_nodes(admin: Admin, name: str) -> NodeSelection:
     if node_ids := tuple(node.node_id for node in nodes if node.host == name):
         return NodeSelection(node_ids, name)
     hosts = ", ".join(sorted({node.host for node in nodes if node.host}))
-    known = f"the hosts are {hosts}" if hosts else "no node has a host name, so give a node's id"
-    raise CommandFailed(f"there is no host {name!r}; {known}", EXIT_USAGE)
+    hint = f"the hosts are {hosts}" if hosts else "no node has a host name, so give a node's id"
+    raise CommandFailed(f"there is no host {name!r}; {hint}", EXIT_USAGE)

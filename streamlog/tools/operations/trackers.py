@@ -32,7 +32,9 @@ class MoveTracker:
 
     def __init__(self, admin: Admin, wanted: Sequence[PartitionAssignment]) -> None:
         self._admin = admin
-        self._pending_moves = {(each.topic, each.partition): each for each in wanted}
+        self._pending_moves = {
+            (assignment.topic, assignment.partition): assignment for assignment in wanted
+        }
         self._total = len(self._pending_moves)
         self._wrong_placement_poll_counts: dict[tuple[str, int], int] = {}
 
@@ -47,9 +49,9 @@ class MoveTracker:
                 await self._update_moves_of_topic(topic)
         if not self._pending_moves:
             return None
-        arrived = self._total - len(self._pending_moves)
-        ours = [moves[key] for key in self._pending_moves if key in moves]
-        return f"{arrived} of {format_count(self._total, 'partition')} moved{_moves_in_progress_text(ours)}"
+        moved_count = self._total - len(self._pending_moves)
+        tracked_moves = [moves[key] for key in self._pending_moves if key in moves]
+        return f"{moved_count} of {format_count(self._total, 'partition')} moved{_moves_in_progress_text(tracked_moves)}"
 
     async def _update_moves_of_topic(self, topic: str) -> None:
         from streamlog.client import TopicUnknown
@@ -58,7 +60,9 @@ class MoveTracker:
             partitions = (await self._admin.describe_topic(topic)).partitions
         except TopicUnknown:  # The topic was deleted, so stop waiting for it.
             self._pending_moves = {
-                key: each for key, each in self._pending_moves.items() if key[0] != topic
+                key: pending_assignment
+                for key, pending_assignment in self._pending_moves.items()
+                if key[0] != topic
             }
             return
         for partition in partitions:
@@ -123,12 +127,12 @@ class DrainTracker:
             for move in await self._admin.list_moves()
             if {self._node_id, *self._other_node_ids_of_host}.intersection(move.leaving_node_ids)
         ]
-        gone = self._initial_replica_count - replica_count
-        how_far = (
+        moved_count = self._initial_replica_count - replica_count
+        progress_suffix = (
             _moves_in_progress_text(moves)
             or "; nothing is moving: check that the nodes involved are running"
         )
-        return f"{gone} of {format_count(self._initial_replica_count, 'replica')} moved{how_far}"
+        return f"{moved_count} of {format_count(self._initial_replica_count, 'replica')} moved{progress_suffix}"
 
 
 class VoterTracker:
@@ -146,16 +150,16 @@ class VoterTracker:
         Raises ClientError, or CommandFailed if somebody else changed the controllers.
         """
         cluster = await self._admin.describe_cluster()
-        named = controllers_of(cluster)
+        configured_controllers = controllers_of(cluster)
         voters = list(cluster.metadata_voter_node_ids)
-        if self._desired_voters == named == voters:
+        if self._desired_voters == configured_controllers == voters:
             return None
         self._mismatch_poll_count = (
-            self._mismatch_poll_count + 1 if self._desired_voters != named else 0
+            self._mismatch_poll_count + 1 if self._desired_voters != configured_controllers else 0
         )
         if self._mismatch_poll_count >= STALE_POLLS_MAX:
             raise CommandFailed(
-                f"the controllers are now set to {join_node_ids(named)} and not "
+                f"the controllers are now set to {join_node_ids(configured_controllers)} and not "
                 f"{join_node_ids(self._desired_voters)}: somebody else changed them in the meantime"
             )
         return f"the metadata's voters are {join_node_ids(voters)}, and should be {join_node_ids(self._desired_voters)}"
@@ -166,10 +170,12 @@ def controllers_of(cluster: ClusterDescription) -> list[int]:
     return [node.node_id for node in cluster.nodes if node.controller]
 
 
-def controllers_setting(cluster: ClusterDescription, wanted: list[int]) -> str:
+def controllers_setting(cluster: ClusterDescription, node_ids: list[int]) -> str:
     """Return the value of the `controllers` setting for these nodes, ordered by id."""
     addresses = {node.node_id: node.address for node in cluster.nodes}
-    return ",".join(f"{n}@{addresses[n]}" for n in sorted(wanted) if n in addresses)
+    return ",".join(
+        f"{node_id}@{addresses[node_id]}" for node_id in sorted(node_ids) if node_id in addresses
+    )
 
 
 def reconfigure_instructions(setting: str) -> str:
@@ -197,9 +203,11 @@ def move_progress_text(move: PartitionMove) -> str:
 
 def _moves_in_progress_text(moves: Sequence[PartitionMove]) -> str:
     """Return a suffix for a progress line that names a few moving partitions, copying ones first."""
-    copying = sorted(moves, key=lambda move: not move.copies)[:PARTITIONS_SHOWN_MAX]
-    named = [f"{move.topic}/{move.partition} ({move_progress_text(move)})" for move in copying]
-    return f"; under way: {', '.join(named)}" if named else ""
+    shown_moves = sorted(moves, key=lambda move: not move.copies)[:PARTITIONS_SHOWN_MAX]
+    move_texts = [
+        f"{move.topic}/{move.partition} ({move_progress_text(move)})" for move in shown_moves
+    ]
+    return f"; under way: {', '.join(move_texts)}" if move_texts else ""
 
 
 def join_node_ids(node_ids: Sequence[int]) -> str:

@@ -116,15 +116,19 @@ class OutboxProducer:
         if self._epoch == EPOCH_MAX:
             await self.init_producer()
         self._epoch += 1
-        to = self.cluster_id, topic.name, topic.topic_id, partition
-        return OutboxBatch(*to, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES))
+        destination = self.cluster_id, topic.name, topic.topic_id, partition
+        return OutboxBatch(
+            *destination, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES)
+        )
 
     async def end(self, batch: OutboxBatch) -> int:
         """Return the end offset of the batch's partition."""
-        to = batch.topic_id, batch.partition
-        return (await OffsetLookup(LeaderRouter(self._metadata)).find_offsets([to], "latest"))[
-            0
-        ].offset
+        topic_partition = batch.topic_id, batch.partition
+        return (
+            await OffsetLookup(LeaderRouter(self._metadata)).find_offsets(
+                [topic_partition], "latest"
+            )
+        )[0].offset
 
     async def stored(self, batch: OutboxBatch) -> Counter[RecordContent]:
         """Search the partition for the batch, and return its stored records, counted by content.
@@ -132,19 +136,22 @@ class OutboxProducer:
         The result is empty if the batch was not stored. The producer's sequence numbers cannot show
         that, because a partition forgets a producer after many others have written.
         """
-        reading = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
+        reader = self._client.read(batch.topic, partitions=[batch.partition], start=batch.start)
         prefix = f"{batch.token}:".encode()
-        found = Counter[RecordContent]()
-        async with aclosing(reading.batches()) as parts, asyncio.timeout(TIMEOUT_S) as timeout:
-            async for part in parts:
+        stored_counts = Counter[RecordContent]()
+        async with (
+            aclosing(reader.batches()) as fetched_batches,
+            asyncio.timeout(TIMEOUT_S) as timeout,
+        ):
+            async for fetched_batch in fetched_batches:
                 timeout.reschedule(asyncio.get_running_loop().time() + TIMEOUT_S)
-                for record in part.records:
+                for record in fetched_batch.records:
                     name, value = record.headers[-1] if record.headers else ("", None)
                     if name == OUTBOX_ID_HEADER and (value or b"").startswith(prefix):
-                        found[record.key, record.value, tuple(record.headers[:-1])] += 1
-                    elif found:  # The records of a batch are stored together.
-                        return found
-        return found
+                        stored_counts[record.key, record.value, tuple(record.headers[:-1])] += 1
+                    elif stored_counts:  # The records of a batch are stored together.
+                        return stored_counts
+        return stored_counts
 
     async def send(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> None:
         """Make one attempt to send the batch. Only the holder of the table's lock may try again."""
@@ -169,10 +176,10 @@ class OutboxProducer:
 
     def _build_record_batch(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> RecordBatch:
         content = b"".join(encode_row(row, index, batch.token) for index, row in enumerate(rows))
-        packed = encode_payload(RecordSet.FromString(content), self._compressor)
-        flags = format_.HAS_PRODUCER | packed.codec << format_.CODEC_SHIFT
+        encoded_payload = encode_payload(RecordSet.FromString(content), self._compressor)
+        flags = format_.HAS_PRODUCER | encoded_payload.codec << format_.CODEC_SHIFT
         now_ms = self._metadata.environment.clock.wall_ms()
-        framed = RecordBatch(
+        record_batch = RecordBatch(
             partition=batch.partition,
             format_and_flags=format_.FORMAT_VERSION | flags,
             last_offset_delta=len(rows) - 1,
@@ -181,8 +188,8 @@ class OutboxProducer:
             max_timestamp_ms=now_ms,
             producer_id=batch.producer_id,
             producer_epoch=batch.epoch,
-            uncompressed_bytes=packed.uncompressed_bytes,
-            payload=packed.payload,
+            uncompressed_bytes=encoded_payload.uncompressed_bytes,
+            payload=encoded_payload.payload,
         )
-        framed.payload_crc32c = format_.payload_crc32c(framed, packed.payload)
-        return framed
+        record_batch.payload_crc32c = format_.payload_crc32c(record_batch, encoded_payload.payload)
+        return record_batch

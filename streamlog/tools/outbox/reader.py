@@ -100,91 +100,114 @@ class OutboxReader:
 
         Return True if some rows were moved, or if there were none to read.
         """
-        topics = [each for each in self._postponed_reasons if isinstance(each, str)]
-        ids = [each for each in self._postponed_reasons if not isinstance(each, str)]
-        by_topic = defaultdict(list)
-        for row in await self._table.next_rows(topics, ids):
-            by_topic[row.topic].append(row)
+        postponed_topics = [topic for topic in self._postponed_reasons if isinstance(topic, str)]
+        postponed_row_ids = [
+            row_id for row_id in self._postponed_reasons if not isinstance(row_id, str)
+        ]
+        rows_by_topic = defaultdict(list)
+        for row in await self._table.next_rows(postponed_topics, postponed_row_ids):
+            rows_by_topic[row.topic].append(row)
         self._has_moved_rows = False
-        if not by_topic:
+        if not rows_by_topic:
             await asyncio.sleep(POLL_S)
             return True
-        planned = await map_concurrently(
-            by_topic, lambda name: self._plan_batches(name, by_topic[name])
+        transfers_by_topic = await map_concurrently(
+            rows_by_topic, lambda name: self._plan_batches(name, rows_by_topic[name])
         )
-        transfers = [transfer for each in planned.values() for transfer in each]
-        found = await map_concurrently(transfers, self._look_up_batch_in_log)
+        transfers = [
+            transfer
+            for topic_transfers in transfers_by_topic.values()
+            for transfer in topic_transfers
+        ]
+        was_looked_up = await map_concurrently(transfers, self._look_up_batch_in_log)
         transfers = await self._record_batch_ids_in_rows(
-            [each for each in transfers if found[each]]
+            [transfer for transfer in transfers if was_looked_up[transfer]]
         )
         if transfers:
             await self._send_and_delete(transfers)
         return self._has_moved_rows
 
-    async def _plan_batches(self, name: str, rows: list[OutboxRow]) -> list[_BatchTransfer]:
+    async def _plan_batches(self, topic_name: str, rows: list[OutboxRow]) -> list[_BatchTransfer]:
         try:
-            topic = await self._producer.topic(name)
-            if marked := [row for row in rows if row.batch is not None]:
-                return self._plan_retries(topic, marked)
+            topic = await self._producer.topic(topic_name)
+            if unfinished_rows := [row for row in rows if row.batch is not None]:
+                return self._plan_retries(topic, unfinished_rows)
             return [
-                _BatchTransfer(await self._producer.new(topic, to), part, part, is_new=True)
-                for to, part in self._rows_that_fit(topic, rows).items()
+                _BatchTransfer(
+                    await self._producer.new(topic, partition),
+                    partition_rows,
+                    partition_rows,
+                    is_new=True,
+                )
+                for partition, partition_rows in self._rows_that_fit(topic, rows).items()
             ]
         except (ClientError, ValueError) as error:
             self._postpone_topic(rows[0], error)
             return []
 
     def _rows_that_fit(
-        self, topic: CachedTopic, rows: list[OutboxRow], keyless_to: int | None = None
+        self, topic: CachedTopic, rows: list[OutboxRow], keyless_partition: int | None = None
     ) -> dict[int, list[OutboxRow]]:
         """Assign rows to partitions, and return for each partition as many as fit into one batch."""
-        chosen: dict[int, list[OutboxRow]] = defaultdict(list)
-        used: Counter[int] = Counter()
-        room = topic.batch_bytes_max - PREFIX_BYTES
-        held_keys = set()
+        rows_by_partition: dict[int, list[OutboxRow]] = defaultdict(list)
+        bytes_by_partition: Counter[int] = Counter()
+        capacity_bytes = topic.batch_bytes_max - PREFIX_BYTES
+        postponed_keys = set()
         for row in rows:
             if (key := as_bytes(row.key)) is not None:
-                to = default_partitioner(key) % topic.routing_partitions
+                partition = default_partitioner(key) % topic.routing_partitions
             else:
-                to = int(row.id) % topic.routing_partitions if keyless_to is None else keyless_to
-            if used[to] > room or (key is not None and key in held_keys):
+                partition = (
+                    int(row.id) % topic.routing_partitions
+                    if keyless_partition is None
+                    else keyless_partition
+                )
+            if bytes_by_partition[partition] > capacity_bytes or (
+                key is not None and key in postponed_keys
+            ):
                 continue
             try:
-                size = (
+                size_bytes = (
                     row.size_bytes if row.size_bytes > ROW_BYTES_MAX else len(encode_row(row, -1))
                 )
-                if size > room:
-                    raise ValueError(f"it has {size} bytes, and max.batch.bytes allows {room}")
+                if size_bytes > capacity_bytes:
+                    raise ValueError(
+                        f"it has {size_bytes} bytes, and max.batch.bytes allows {capacity_bytes}"
+                    )
             except ValueError as error:
-                held_keys.add(key)
+                postponed_keys.add(key)
                 self._postpone(row.id, row, f"of its key: {error}; correct that, or delete the row")
                 continue
-            used[to] += size
-            if used[to] <= room:
-                chosen[to].append(row)
-        return chosen
+            bytes_by_partition[partition] += size_bytes
+            if bytes_by_partition[partition] <= capacity_bytes:
+                rows_by_partition[partition].append(row)
+        return rows_by_partition
 
     def _plan_retries(self, topic: CachedTopic, rows: list[OutboxRow]) -> list[_BatchTransfer]:
         """Plan another attempt for rows whose `batch` column shows an earlier, unfinished attempt."""
-        plan = defaultdict(list)
+        rows_by_batch = defaultdict(list)
         for row in rows:
             try:
-                plan[OutboxBatch(**json.loads(row.batch or ""))].append(row)
+                rows_by_batch[OutboxBatch(**json.loads(row.batch or ""))].append(row)
             except (TypeError, ValueError):
                 raise ValueError(f"no reader set the column batch of row {row.id}") from None
         transfers = []
-        for batch, part in plan.items():
+        for batch, batch_rows in rows_by_batch.items():
             if batch.cluster_id != self._producer.cluster_id:
                 raise CommandFailed(
-                    f"row {part[0].id} was sent to cluster {batch.cluster_id}; name that one"
+                    f"row {batch_rows[0].id} was sent to cluster {batch.cluster_id}; name that one"
                     " with --bootstrap, or set the column batch to NULL to send such rows here, too"
                 )
             # Topic ids only rise, so a lower `topic.topic_id` comes from a node that lags.
             if batch.topic != topic.name or batch.topic_id < topic.topic_id:
-                transfers.append(_BatchTransfer(batch._replace(topic=""), part, [], is_new=False))
+                transfers.append(
+                    _BatchTransfer(batch._replace(topic=""), batch_rows, [], is_new=False)
+                )
             else:
-                fitting = self._rows_that_fit(topic, part, batch.partition).get(batch.partition, [])
-                transfers.append(_BatchTransfer(batch, part, fitting, is_new=False))
+                rows_to_send = self._rows_that_fit(topic, batch_rows, batch.partition).get(
+                    batch.partition, []
+                )
+                transfers.append(_BatchTransfer(batch, batch_rows, rows_to_send, is_new=False))
         return transfers
 
     async def _look_up_batch_in_log(self, transfer: _BatchTransfer) -> bool:
@@ -212,73 +235,77 @@ class OutboxReader:
         """
         if not transfers:
             return []
-        ready = []
+        ready_transfers = []
         async with self._table.lock_rows(
-            [row for each in transfers for row in each.rows]
-        ) as locked:
+            [row for transfer in transfers for row in transfer.rows]
+        ) as row_locks:
             for transfer in transfers:
                 if transfer.is_new:
-                    transfer.rows = transfer.to_send = self._available_rows(transfer.rows, locked)
-                if not transfer.rows or not self._has_locked_all_rows(transfer, locked):
+                    transfer.rows = transfer.to_send = self._available_rows(
+                        transfer.rows, row_locks
+                    )
+                if not transfer.rows or not self._has_locked_all_rows(transfer, row_locks):
                     continue
                 if transfer.to_send and not transfer.stored:
                     transfer.batch = transfer.batch._replace(start=transfer.end)
-                    mark = json.dumps(transfer.batch._asdict())
-                    await self._table.mark(transfer.rows, mark)
-                    transfer.rows = [row._replace(batch=mark) for row in transfer.rows]
-                ready.append(transfer)
-        return ready
+                    batch_json = json.dumps(transfer.batch._asdict())
+                    await self._table.mark(transfer.rows, batch_json)
+                    transfer.rows = [row._replace(batch=batch_json) for row in transfer.rows]
+                ready_transfers.append(transfer)
+        return ready_transfers
 
-    def _available_rows(self, rows: list[OutboxRow], locked: RowLocks) -> list[OutboxRow]:
+    def _available_rows(self, rows: list[OutboxRow], row_locks: RowLocks) -> list[OutboxRow]:
         """Return the rows that can be sent now, because this transaction has locked them unchanged.
 
         Once a row is left out, so are the later rows with the same key, which keeps their order.
         """
-        busy = [row for row in rows if row.id in locked.busy]
-        if len(busy) > LOCKED_KEYS_MAX or (
-            busy and len(self._postponed_reasons) > POSTPONED_MAX // 2
+        busy_rows = [row for row in rows if row.id in row_locks.busy]
+        if len(busy_rows) > LOCKED_KEYS_MAX or (
+            busy_rows and len(self._postponed_reasons) > POSTPONED_MAX // 2
         ):
-            self._postpone(busy[0].topic, busy[0], f"of its topic: {ROW_LOCKED_TEXT}")
+            self._postpone(busy_rows[0].topic, busy_rows[0], f"of its topic: {ROW_LOCKED_TEXT}")
             return []
-        available = []
+        available_rows = []
         waiting_keys = set()
         for row in rows:
             if row.key is not None and row.key in waiting_keys:
                 continue
-            if row.id in locked.acquired:
-                available.append(row)
+            if row.id in row_locks.acquired:
+                available_rows.append(row)
                 continue
             waiting_keys.add(row.key)
-            if row.id in locked.busy:
+            if row.id in row_locks.busy:
                 self._postpone(row.id, row, f"of its key: {ROW_LOCKED_TEXT}")
-        return available
+        return available_rows
 
-    def _has_locked_all_rows(self, transfer: _BatchTransfer, locked: RowLocks) -> bool:
+    def _has_locked_all_rows(self, transfer: _BatchTransfer, row_locks: RowLocks) -> bool:
         """Return whether all rows of a batch are locked by this reader, and unchanged.
 
         If they are not, a later round reads them again.
         """
         for row in transfer.rows:
-            if row.id in locked.busy:
+            if row.id in row_locks.busy:
                 self._postpone(row.topic, row, f"of its topic: {ROW_LOCKED_TEXT}")
                 return False
-        return all(row.id in locked.acquired for row in transfer.rows)
+        return all(row.id in row_locks.acquired for row in transfer.rows)
 
     async def _send_and_delete(self, transfers: list[_BatchTransfer]) -> None:
         async with self._table.lock_rows(
-            [row for each in transfers for row in each.rows]
-        ) as locked:
-            transfers = [each for each in transfers if self._has_locked_all_rows(each, locked)]
-            for transfer, done in (await map_concurrently(transfers, self._send)).items():
-                if done is None:
+            [row for transfer in transfers for row in transfer.rows]
+        ) as row_locks:
+            transfers = [
+                transfer for transfer in transfers if self._has_locked_all_rows(transfer, row_locks)
+            ]
+            for transfer, stored_rows in (await map_concurrently(transfers, self._send)).items():
+                if stored_rows is None:
                     continue
-                await self._table.delete(done)
-                done_ids = {row.id for row in done}
-                if rest := [row for row in transfer.rows if row.id not in done_ids]:
-                    await self._table.mark(rest, None)
+                await self._table.delete(stored_rows)
+                stored_ids = {row.id for row in stored_rows}
+                if unstored_rows := [row for row in transfer.rows if row.id not in stored_ids]:
+                    await self._table.mark(unstored_rows, None)
                     if transfer.stored:
                         self._notify_user(
-                            f"row {rest[0].id} was updated after an interrupted attempt to send it;"
+                            f"row {unstored_rows[0].id} was updated after an interrupted attempt to send it;"
                             " its new content follows in another record"
                         )
                 self._has_moved_rows = True
@@ -299,13 +326,13 @@ class OutboxReader:
         if not transfer.stored:
             return transfer.to_send
         # By content and not by id, because a migration may have numbered the rows anew.
-        left = transfer.stored.copy()
-        done = []
+        unmatched_counts = transfer.stored.copy()
+        stored_rows = []
         for row in transfer.rows:
-            if left[content := record_content_of(row)] > 0:
-                left[content] -= 1
-                done.append(row)
-        return done
+            if unmatched_counts[content := record_content_of(row)] > 0:
+                unmatched_counts[content] -= 1
+                stored_rows.append(row)
+        return stored_rows
 
     def _postpone_topic(self, row: OutboxRow, error: Exception) -> None:
         advice = "correct that, or update or delete the rows"
@@ -317,16 +344,16 @@ class OutboxReader:
             row.topic, row, f"of its topic: {str(error) or 'no answer in time'}; {advice}"
         )
 
-    def _postpone(self, what: str | RowId, row: OutboxRow, why: str) -> None:
+    def _postpone(self, topic_or_row_id: str | RowId, row: OutboxRow, reason: str) -> None:
         """Postpone a topic or a row until the next retry, and report the reason once."""
         if (
-            what not in self._postponed_reasons
-            and self._previous_postponed_reasons.get(what) != why
+            topic_or_row_id not in self._postponed_reasons
+            and self._previous_postponed_reasons.get(topic_or_row_id) != reason
         ):
             self._notify_user(
-                f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}"
+                f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {reason}"
             )
-        self._postponed_reasons.setdefault(what, why)
+        self._postponed_reasons.setdefault(topic_or_row_id, reason)
         if len(self._postponed_reasons) > POSTPONED_MAX:
             raise CommandFailed(
                 f"over {POSTPONED_MAX:,} keys and topics wait; correct the rows named above"

@@ -94,16 +94,18 @@ class _ReconnectLoop:
         Raises CommandFailed for a permanent error, such as a wrong password, if no session has worked
         yet.
         """
-        why = "PostgreSQL: " + " ".join((error.diag.message_primary or str(error)).split())
+        error_message = "PostgreSQL: " + " ".join(
+            (error.diag.message_primary or str(error)).split()
+        )
         if isinstance(error, psycopg.ProgrammingError):
-            why += (
+            error_message += (
                 f"; the reader selects, updates and deletes in {self._table_name} (see --print-sql)"
             )
         if not (self._has_started or self._may_be_temporary(error)):
-            raise CommandFailed(redact_urls(why)) from None
-        if why != self._last_problem:
-            self._notify_user(f"{why}; connecting again")
-        self._last_problem = why
+            raise CommandFailed(redact_urls(error_message)) from None
+        if error_message != self._last_problem:
+            self._notify_user(f"{error_message}; connecting again")
+        self._last_problem = error_message
 
     def _may_be_temporary(self, error: psycopg.Error) -> bool:
         """Return whether a database error during the first connection should be retried."""

@@ -129,7 +129,9 @@ def quote_table_name(name: str) -> str:
         raise CommandFailed(
             "--table looks like a connection string; give that as --dsn", EXIT_USAGE
         )
-    if len(parts) > 2 or not all(p.isprintable() and 0 < len(p.encode()) < 64 for p in parts):
+    if len(parts) > 2 or not all(
+        part.isprintable() and 0 < len(part.encode()) < 64 for part in parts
+    ):
         raise CommandFailed(
             f"--table {name!r} is not TABLE or SCHEMA.TABLE, of 1 to 63 bytes each", EXIT_USAGE
         )
@@ -223,12 +225,12 @@ class OutboxTable:
         Otherwise return the oldest rows. `held_topics` and `held_ids` are skipped, and so are rows with
         the key of a held row.
         """
-        found = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
+        raw_rows = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
             _OLDEST_ROWS_SQL, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
         )
-        if found and await self._read_oid_and_column_types() != self._oid_and_column_types:
+        if raw_rows and await self._read_oid_and_column_types() != self._oid_and_column_types:
             raise TableChanged
-        return list(map(OutboxRow._make, found))
+        return list(map(OutboxRow._make, raw_rows))
 
     @asynccontextmanager
     async def lock_rows(self, rows: Sequence[OutboxRow]) -> AsyncIterator[RowLocks]:
@@ -238,18 +240,20 @@ class OutboxTable:
         acquired.
         """
         async with self._connection.transaction():
-            now = {
+            states_by_id = {
                 id_: state
                 for id_, *state in await self._execute(_LOCK_ROWS_SQL, [row.id for row in rows])
             }
-            ours = {row.id for row in rows if now.get(row.id) == [row.batch, row.version]}
-            skipped = [row.id for row in rows if row.id not in now]
-            busy = (
-                await self._execute(f"SELECT id FROM {{table}} {_WHERE_IDS_SQL}", skipped)
-                if skipped
+            acquired_ids = {
+                row.id for row in rows if states_by_id.get(row.id) == [row.batch, row.version]
+            }
+            skipped_ids = [row.id for row in rows if row.id not in states_by_id]
+            busy_rows = (
+                await self._execute(f"SELECT id FROM {{table}} {_WHERE_IDS_SQL}", skipped_ids)
+                if skipped_ids
                 else []
             )
-            yield RowLocks(ours, {id_ for (id_,) in busy})
+            yield RowLocks(acquired_ids, {id_ for (id_,) in busy_rows})
 
     async def mark(self, rows: Iterable[OutboxRow], batch: str | None) -> None:
         """Set the `batch` column of rows that this transaction has locked, or clear it with None."""
@@ -267,7 +271,7 @@ class OutboxTable:
                 _COLUMN_TYPES_SQL.format(table=self.name), [self.name], prepare=False
             )
             ((oid, *_),) = await cursor.fetchall()
-            return oid, *(each.type_code for each in (cursor.description or [])[1:])
+            return oid, *(column.type_code for column in (cursor.description or [])[1:])
 
     async def _execute(self, statement: str, *values: object) -> list[Any]:
         # Not prepared: a plan for an empty table is a bad one for a backlog.

@@ -37,10 +37,10 @@ class CrashSuspects:
         self._added_count.value += 1
 
     def __contains__(self, checksum: int) -> bool:
-        if (added := self._added_count.value) != self._cached_count:
+        if (added_count := self._added_count.value) != self._cached_count:
             self._cached_count, self._cached_checksums = (
-                added,
-                set(self._checksums[: min(added, SUSPECTS_MAX)]),
+                added_count,
+                set(self._checksums[: min(added_count, SUSPECTS_MAX)]),
             )
         return checksum in self._cached_checksums
 

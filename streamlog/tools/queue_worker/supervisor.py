@@ -77,7 +77,10 @@ class WorkerSupervisor:
 
         Raises CommandFailed if a worker reported a failure.
         """
-        previous = {number: signal.signal(number, self._on_signal) for number in stop_signals()}
+        previous_handlers = {
+            signal_number: signal.signal(signal_number, self._on_signal)
+            for signal_number in stop_signals()
+        }
         try:
             while self._children or not self._is_stopping:
                 if self._signal_count > 1:
@@ -87,14 +90,14 @@ class WorkerSupervisor:
                     self._print_status("stopping: waiting for running handlers; repeat to end them")
                 self._start_missing_children()
                 # The timeout is for the signals, whose handler only counts them.
-                wait([each.pipe for each in self._children if not each.pipe.closed], timeout=0.1)
+                wait([child.pipe for child in self._children if not child.pipe.closed], timeout=0.1)
                 for child in list(self._children):
                     self._poll_child(child)
         finally:
             for child in self._children:
                 _kill_process_group(child.process)
-            for number, handler in previous.items():
-                signal.signal(number, handler)
+            for signal_number, handler in previous_handlers.items():
+                signal.signal(signal_number, handler)
         if self._failure is not None:
             raise self._failure
         return self._exit_code
@@ -113,14 +116,17 @@ class WorkerSupervisor:
         if self._is_stopping or time.monotonic() < self._next_restart_at_s:
             return
         for _ in range(self._process_count - len(self._children)):
-            ours, theirs = self._context.Pipe()
-            held = WorkerInFlightMessages(self._crash_suspects, self._worker_options.concurrency)
+            supervisor_pipe, worker_pipe = self._context.Pipe()
+            in_flight_messages = WorkerInFlightMessages(
+                self._crash_suspects, self._worker_options.concurrency
+            )
             child = self._context.Process(
-                target=run_worker_process, args=(self._worker_options, theirs, held)
+                target=run_worker_process,
+                args=(self._worker_options, worker_pipe, in_flight_messages),
             )
             child.start()
-            theirs.close()
-            self._children.append(_WorkerProcess(child, ours, held))
+            worker_pipe.close()
+            self._children.append(_WorkerProcess(child, supervisor_pipe, in_flight_messages))
 
     def _poll_child(self, child: _WorkerProcess) -> None:
         """Read a worker's status messages, and handle its exit if it has ended.
@@ -128,30 +134,36 @@ class WorkerSupervisor:
         A worker that crashed or asked to be replaced is replaced. Any other exit stops all workers.
         """
         pipe = child.pipe
-        code = child.process.exitcode
+        exit_code = child.process.exitcode
         try:
             while not pipe.closed and pipe.poll():
                 self._on_report(child, pipe.recv())
         except (EOFError, OSError):
             pipe.close()
-        if code is None:
+        if exit_code is None:
             return
         pipe.close()
         self._children.remove(child)
-        has_crashed = child.is_ready and (code < 0 or not child.is_exiting)
+        has_crashed = child.is_ready and (exit_code < 0 or not child.is_exiting)
         if has_crashed:
             child.held.mark_as_suspects()
         is_replaced = has_crashed or child.is_retiring
         if self._is_stopping or self._signal_count:
             return
-        why = f"was ended by signal {-code}" if code < 0 else f"exited with code {code}"
+        exit_description = (
+            f"was ended by signal {-exit_code}"
+            if exit_code < 0
+            else f"exited with code {exit_code}"
+        )
         if is_replaced:
-            self._print_status(f"note: process {child.process.pid} {why}; starting another")
+            self._print_status(
+                f"note: process {child.process.pid} {exit_description}; starting another"
+            )
             self._next_restart_at_s = time.monotonic() + RESTART_PAUSE_S
             return
         if self._failure is None:
-            self._print_status(f"stopping: process {child.process.pid} {why}")
-        self._exit_code = EXIT_FAILED if code < 0 else code
+            self._print_status(f"stopping: process {child.process.pid} {exit_description}")
+        self._exit_code = EXIT_FAILED if exit_code < 0 else exit_code
         self._stop()
 
     def _on_report(self, child: _WorkerProcess, report: Any) -> None:
@@ -163,14 +175,14 @@ class WorkerSupervisor:
             self._failure = self._failure or CommandFailed(*report)
         else:
             child.is_ready = True
-            ready = sum(each.is_ready for each in self._children)
-            if ready == self._process_count and not self._has_printed_ready:
+            ready_count = sum(worker.is_ready for worker in self._children)
+            if ready_count == self._process_count and not self._has_printed_ready:
                 self._has_printed_ready = True
-                each = self._worker_options
+                options = self._worker_options
                 processes = (
                     "1 process" if self._process_count == 1 else f"{self._process_count} processes"
                 )
-                handlers = format_count(each.concurrency, "handler")
+                handlers = format_count(options.concurrency, "handler")
                 self._print_status(
-                    f"working on {each.queue}: {processes}, up to {handlers} in each"
+                    f"working on {options.queue}: {processes}, up to {handlers} in each"
                 )

@@ -111,9 +111,9 @@ class _Worker:
         self._supervisor_pipe = parent
         self._handler = _import_object(assignment.handler)
         if not callable(self._handler):
-            kind = type(self._handler).__name__
-            why = f"{assignment.handler} is not a function; its type is {kind}"
-            raise CommandFailed(why, EXIT_USAGE)
+            type_name = type(self._handler).__name__
+            error_message = f"{assignment.handler} is not a function; its type is {type_name}"
+            raise CommandFailed(error_message, EXIT_USAGE)
         try:
             check_handler(self._handler)
         except TypeError as error:
@@ -178,14 +178,14 @@ class _Worker:
 
 def no_module_error(module: str) -> CommandFailed:
     """Return the error for a module that cannot be found."""
-    why = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
-    return CommandFailed(why, EXIT_USAGE)
+    error_message = f"there is no module {module!r} in {Path.cwd()} or on PYTHONPATH"
+    return CommandFailed(error_message, EXIT_USAGE)
 
 
 def _import_object(name: str) -> Any:
     module, _, attribute = name.partition(":")
     try:
-        found = resolve_name(f"{module}:")
+        imported_module = resolve_name(f"{module}:")
     except Exception as error:
         if isinstance(error, ModuleNotFoundError) and f"{module}.".startswith(f"{error.name}."):
             raise no_module_error(module) from None
@@ -194,20 +194,22 @@ def _import_object(name: str) -> Any:
     try:
         return resolve_name(name)
     except (AttributeError, ValueError):
-        where = f" ({file})" if (file := getattr(found, "__file__", None)) else ""
-        why = f"the module {module}{where} does not define {attribute!r}"
-        raise CommandFailed(why, EXIT_USAGE) from None
+        file_note = f" ({file})" if (file := getattr(imported_module, "__file__", None)) else ""
+        error_message = f"the module {module}{file_note} does not define {attribute!r}"
+        raise CommandFailed(error_message, EXIT_USAGE) from None
 
 
 def _import_exception_class(name: str) -> type[Exception]:
     module, _, attribute = name.rpartition(":" if ":" in name else ".")
     if not module and not hasattr(builtins, attribute):
-        why = f"no built-in exception is named {name!r}; for your own, give --final MODULE:CLASS"
-        raise CommandFailed(why, EXIT_USAGE)
-    found = _import_object(f"{module or 'builtins'}:{attribute}")
-    if not (isinstance(found, type) and issubclass(found, Exception)):
+        error_message = (
+            f"no built-in exception is named {name!r}; for your own, give --final MODULE:CLASS"
+        )
+        raise CommandFailed(error_message, EXIT_USAGE)
+    exception_class = _import_object(f"{module or 'builtins'}:{attribute}")
+    if not (isinstance(exception_class, type) and issubclass(exception_class, Exception)):
         raise CommandFailed(f"--final {name} is not a subclass of Exception", EXIT_USAGE)
-    return found
+    return exception_class
 
 
 class _FieldsFormatter(logging.Formatter):
@@ -215,8 +217,8 @@ class _FieldsFormatter(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         fields = vars(record)
-        shown = (f"{name}={fields[name]!r}" for name in LOGGED_FIELDS if name in fields)
-        return " ".join([super().formatMessage(record), *shown])
+        field_texts = (f"{name}={fields[name]!r}" for name in LOGGED_FIELDS if name in fields)
+        return " ".join([super().formatMessage(record), *field_texts])
 
 
 def _configure_logging() -> None:

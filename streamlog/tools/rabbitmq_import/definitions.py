@@ -60,34 +60,37 @@ def read_definitions(content: bytes, vhost: str | None) -> Definitions:
     out, and items that name no virtual host belong to this one.
     """
     document = _parse_document(decode_text(content))
-    found = {name: e for name, e in document.items() if e and isinstance(e, list)}
+    definitions = {
+        name: section for name, section in document.items() if section and isinstance(section, list)
+    }
     for name, fields in FIELDS_BY_SECTION.items():
-        if not isinstance(items := document.get(name) or [], list):
+        if not isinstance(raw_items := document.get(name) or [], list):
             raise UnusableFile(f"has {name!r}, which must be a list")
-        found[name] = [
-            _parse_item(f"{name}[{n}]", each, fields, vhost) for n, each in enumerate(items)
+        definitions[name] = [
+            _parse_item(f"{name}[{index}]", raw_item, fields, vhost)
+            for index, raw_item in enumerate(raw_items)
         ]
     if vhost is not None:
-        _keep_only_vhost(found, vhost)
-    found["operator_policies"] = [
+        _keep_only_vhost(definitions, vhost)
+    definitions["operator_policies"] = [
         _parse_item(
             "an operator policy",
-            _dict_or_empty(e.get("value")) | e,
+            _dict_or_empty(parameter.get("value")) | parameter,
             FIELDS_BY_SECTION["policies"],
             vhost,
         )
-        for e in found["parameters"]
-        if e["component"] == "operator_policy"
+        for parameter in definitions["parameters"]
+        if parameter["component"] == "operator_policy"
     ]
-    return found
+    return definitions
 
 
 def _parse_document(text: str) -> DefinitionItem:
     try:
         document = json.loads(text)
     except json.JSONDecodeError as error:
-        where = f"line {error.lineno}, column {error.colno}"
-        raise UnusableFile(f"is not valid JSON at {where}; {_EXPORT_HINT}") from None
+        error_location = f"line {error.lineno}, column {error.colno}"
+        raise UnusableFile(f"is not valid JSON at {error_location}; {_EXPORT_HINT}") from None
     except (ValueError, RecursionError):
         raise UnusableFile(f"has a value that is too long or too deep; {_EXPORT_HINT}") from None
     if not (isinstance(document, dict) and document.keys() & FIELDS_BY_SECTION.keys()):
@@ -100,28 +103,40 @@ def _dict_or_empty(value: object) -> DefinitionItem:
 
 
 def _parse_item(
-    where: str, raw_item: object, fields: DefinitionItem, vhost: str | None
+    item_label: str, raw_item: object, fields: DefinitionItem, vhost: str | None
 ) -> DefinitionItem:
     if not isinstance(raw_item, dict):
-        raise UnusableFile(f"has {where}, which must be an object")
+        raise UnusableFile(f"has {item_label}, which must be an object")
     # Erlang writes an empty object as an empty list.
-    item = {**fields, "vhost": vhost, **{k: v for k, v in raw_item.items() if v not in (None, [])}}
-    if "vhost" in fields and item["vhost"] is None:
-        why = "as in the export of a single virtual host; name that one with --vhost"
-        raise UnusableFile(f"has {where} without a 'vhost', {why}")
+    definition = {
+        **fields,
+        "vhost": vhost,
+        **{key: value for key, value in raw_item.items() if value not in (None, [])},
+    }
+    if "vhost" in fields and definition["vhost"] is None:
+        hint = "as in the export of a single virtual host; name that one with --vhost"
+        raise UnusableFile(f"has {item_label} without a 'vhost', {hint}")
     for name, default in fields.items():
-        kind = default if isinstance(default, type) else type(default)
-        if type(item[name]) is not kind or (kind is str and not is_utf8_encodable(item[name])):
-            raise UnusableFile(f"has {where}, whose {name!r} must be {_TYPE_NAMES[kind]}")
-    return item
+        expected_type = default if isinstance(default, type) else type(default)
+        if type(definition[name]) is not expected_type or (
+            expected_type is str and not is_utf8_encodable(definition[name])
+        ):
+            raise UnusableFile(
+                f"has {item_label}, whose {name!r} must be {_TYPE_NAMES[expected_type]}"
+            )
+    return definition
 
 
-def _keep_only_vhost(found: Definitions, vhost: str) -> None:
-    known = [each["name"] for each in found["vhosts"]]
-    if known and vhost not in known:
-        raise UnusableFile(f"has no virtual host {vhost!r}, but {', '.join(map(repr, known))}")
-    for name in FIELDS_BY_SECTION:
-        field = "name" if name == "vhosts" else "vhost"
-        found[name] = [each for each in found[name] if each[field] == vhost]
-    users = {each["user"] for each in found["permissions"]}
-    found["users"] = [each for each in found["users"] if each["name"] in users]
+def _keep_only_vhost(definitions: Definitions, vhost: str) -> None:
+    vhost_names = [definition["name"] for definition in definitions["vhosts"]]
+    if vhost_names and vhost not in vhost_names:
+        raise UnusableFile(
+            f"has no virtual host {vhost!r}, but {', '.join(map(repr, vhost_names))}"
+        )
+    for section in FIELDS_BY_SECTION:
+        field = "name" if section == "vhosts" else "vhost"
+        definitions[section] = [
+            definition for definition in definitions[section] if definition[field] == vhost
+        ]
+    user_names = {permission["user"] for permission in definitions["permissions"]}
+    definitions["users"] = [user for user in definitions["users"] if user["name"] in user_names]

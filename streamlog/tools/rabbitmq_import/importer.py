@@ -41,23 +41,29 @@ _IDENTITY_FIELDS: Final = {
 async def compare_with_cluster(admin: Admin, plan: RabbitImportPlan) -> None:
     """Compare an import plan with the cluster, and mark the steps that are already done or conflict."""
     exchanges = await admin.list_exchanges()
-    vhosts = {each.vhost for each in exchanges}
+    vhosts = {exchange.vhost for exchange in exchanges}
     with suppress(PermissionDenied):  # A user may import into a virtual host of its own.
-        vhosts = {each.name for each in await admin.list_virtual_hosts()}
-    listed = {
+        vhosts = {vhost.name for vhost in await admin.list_virtual_hosts()}
+    options_by_kind = {
         "virtual host": [{"name": name} for name in vhosts],
-        "exchange": [declaration_options_of(each) for each in exchanges],
-        "queue": [declaration_options_of(each) for each in await admin.list_messaging_queues()],
+        "exchange": [declaration_options_of(exchange) for exchange in exchanges],
+        "queue": [declaration_options_of(queue) for queue in await admin.list_messaging_queues()],
         "binding": [
-            declaration_options_of(e)
-            for e in await admin.list_bindings()
-            if e.source_kind == "exchange"
+            declaration_options_of(binding)
+            for binding in await admin.list_bindings()
+            if binding.source_kind == "exchange"
         ],
     }
-    existing = {_identity_key(kind, each): each for kind, found in listed.items() for each in found}
+    options_by_identity = {
+        _identity_key(kind, options): options
+        for kind, declarations in options_by_kind.items()
+        for options in declarations
+    }
     for step in plan.steps:
-        if not step.entry and (known := existing.get(_identity_key(step.kind, step.options))):
-            step.error = _describe_conflict(step, known)
+        if not step.entry and (
+            existing_options := options_by_identity.get(_identity_key(step.kind, step.options))
+        ):
+            step.error = _describe_conflict(step, existing_options)
             step.state = "failed" if step.error else "existing"
     if any(step.entry for step in plan.steps):
         _skip_own_acls(plan, (await admin.who_am_i()).principal)
@@ -69,33 +75,41 @@ def _skip_own_acls(plan: RabbitImportPlan, principal: str) -> None:
 
     The allow ACLs are skipped too, because without the deny ACL they would grant too much.
     """
-    own = {
-        e: e.entry
-        for e in plan.steps
-        if isinstance(e.entry, Acl) and e.entry.principal == principal
+    own_acls_by_step = {
+        step: step.entry
+        for step in plan.steps
+        if isinstance(step.entry, Acl) and step.entry.principal == principal
     }
-    if any(each.deny for each in own.values()):
-        plan.steps = [step for step in plan.steps if step not in own]
-        for step in own:
+    if any(acl.deny for acl in own_acls_by_step.values()):
+        plan.steps = [step for step in plan.steps if step not in own_acls_by_step]
+        for step in own_acls_by_step:
             plan.add_remark(_OWN_ACLS_REMARK, step.label)
         label = f"user {principal.removeprefix(USER_PREFIX)!r} "
         plan.retract_remarks(
             ROUTING_KEYS_REMARK,
-            [e for e in plan.remarks[ROUTING_KEYS_REMARK] if e.startswith(label)],
+            [subject for subject in plan.remarks[ROUTING_KEYS_REMARK] if subject.startswith(label)],
         )
 
 
 def _compare_users_and_acls(plan: RabbitImportPlan, entries: Sequence[AccessEntry]) -> None:
     """Mark the users and ACLs that exist already, and warn about changes to existing users."""
-    keys = {each.key for each in entries}
-    users = {USER_PREFIX + each.name: each.name for each in entries if isinstance(each, User)}
-    plan.retract_remarks(NO_LOGIN_REMARK, [f"user {name!r}" for name in users.values()])
+    existing_keys = {entry.key for entry in entries}
+    names_by_principal = {
+        USER_PREFIX + entry.name: entry.name for entry in entries if isinstance(entry, User)
+    }
+    plan.retract_remarks(
+        NO_LOGIN_REMARK, [f"user {name!r}" for name in names_by_principal.values()]
+    )
     for step in plan.steps:
-        if step.entry and step.entry.key in keys:
+        if step.entry and step.entry.key in existing_keys:
             step.state = "existing"
             if step.kind == "user":
                 plan.add_remark(_SAME_USER_REMARK, step.label)
-        elif isinstance(step.entry, Acl) and step.entry.deny and step.entry.principal in users:
+        elif (
+            isinstance(step.entry, Acl)
+            and step.entry.deny
+            and step.entry.principal in names_by_principal
+        ):
             plan.add_remark(_LOSES_ACCESS_REMARK, step.label)
 
 
@@ -103,11 +117,13 @@ def _identity_key(kind: str, fields: Mapping[str, Any]) -> str:
     return json.dumps([kind, *(fields[name] for name in _IDENTITY_FIELDS[kind])], sort_keys=True)
 
 
-def _describe_conflict(step: RabbitImportStep, known: Mapping[str, Any]) -> str:
+def _describe_conflict(step: RabbitImportStep, existing_options: Mapping[str, Any]) -> str:
     """Return how an existing definition differs from the step's, or "" if they are equivalent."""
     differences = [
-        f"{name}={json.dumps(existing)} instead of {json.dumps(wanted)}"
-        for name, existing, wanted in find_mismatches(step.kind, known, step.options)
+        f"{name}={json.dumps(existing_value)} instead of {json.dumps(requested_value)}"
+        for name, existing_value, requested_value in find_mismatches(
+            step.kind, existing_options, step.options
+        )
     ]
     return f"it exists with {', '.join(differences)}" if differences else ""
 
@@ -117,23 +133,25 @@ async def apply_import_plan(admin: Admin, plan: RabbitImportPlan) -> None:
 
     Raises ClientError if the cluster itself fails.
     """
-    methods: dict[str, Callable[..., Awaitable[bool]]] = {
+    methods_by_kind: dict[str, Callable[..., Awaitable[bool]]] = {
         "virtual host": admin.create_virtual_host,
         "exchange": admin.declare_exchange,
         "queue": admin.declare_messaging_queue,
         "binding": admin.declare_binding,
     }
-    new = [step for step in plan.steps if step.state == "new"]
-    stages = [[step for step in new if step.kind == kind] for kind in methods]
+    new_steps = [step for step in plan.steps if step.state == "new"]
+    stages = [[step for step in new_steps if step.kind == kind] for kind in methods_by_kind]
     await apply_in_stages(
-        stages, lambda step: _attempt_steps([step], methods[step.kind](**step.options))
+        stages, lambda step: _attempt_steps([step], methods_by_kind[step.kind](**step.options))
     )
-    access = [step for step in new if step.entry]
-    for first in range(0, len(access), ENTRIES_PER_CALL):
-        batch = access[first : first + ENTRIES_PER_CALL]
-        await _attempt_steps(batch, admin.alter_access(put=[e.entry for e in batch if e.entry]))
+    access_steps = [step for step in new_steps if step.entry]
+    for batch_start in range(0, len(access_steps), ENTRIES_PER_CALL):
+        batch = access_steps[batch_start : batch_start + ENTRIES_PER_CALL]
+        await _attempt_steps(
+            batch, admin.alter_access(put=[step.entry for step in batch if step.entry])
+        )
         if batch[0].error:  # The remaining grants may depend on a denial in this batch.
-            _record_outcome(access[first:], batch[0].error)
+            _record_outcome(access_steps[batch_start:], batch[0].error)
             return
 
 

@@ -90,18 +90,18 @@ def translate_pattern(
     alternatives = _expand_alternatives(pattern or "^$")
     matches = list[NameOrPrefix]()
     is_complete = bool(alternatives)
-    for each in alternatives:
-        if each.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
+    for alternative in alternatives:
+        if alternative.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
             return [_MATCH_ALL], True
-        if (found := _LITERAL_OR_PREFIX.fullmatch(each)) is None:
+        if (regex_match := _LITERAL_OR_PREFIX.fullmatch(alternative)) is None:
             is_complete = False
             continue
-        start, text, rest, end = found.groups()
-        match = NameOrPrefix(re.sub(r"\\(.)", r"\1", text), bool(rest or not end))
+        start_anchor, literal, wildcard, end_anchor = regex_match.groups()
+        match = NameOrPrefix(re.sub(r"\\(.)", r"\1", literal), bool(wildcard or not end_anchor))
         if match == _MATCH_ALL:
             return [match], True
-        is_complete &= bool(start) and "." not in text.replace(r"\.", "")
-        matches += [match] * bool(text)
+        is_complete &= bool(start_anchor) and "." not in literal.replace(r"\.", "")
+        matches += [match] * bool(literal)
     return list(dict.fromkeys(matches)), is_complete
 
 
@@ -110,37 +110,45 @@ def _expand_alternatives(pattern: str) -> list[str]:
     if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
         return []
     texts = [f"({pattern})"]
-    done = list[str]()
+    alternatives = list[str]()
     for text in texts:
         if len(texts) > ALTERNATIVES_MAX:
             return []
         if group := _REGEX_GROUP.search(text):
-            texts += [text[: group.start()] + e + text[group.end() :] for e in group[1].split("|")]
+            texts += [
+                text[: group.start()] + branch + text[group.end() :]
+                for branch in group[1].split("|")
+            ]
         else:
-            done.append(text)
-    return done
+            alternatives.append(text)
+    return alternatives
 
 
 def add_access_steps(definitions: Definitions, plan: RabbitImportPlan) -> None:
     """Add the users and their ACLs to the plan."""
-    users = {each["user"]: DefinitionItem() for each in definitions["permissions"]}
-    users |= {each["name"]: each for each in definitions["users"]}
+    users = {permission["user"]: DefinitionItem() for permission in definitions["permissions"]}
+    users |= {user["name"]: user for user in definitions["users"]}
     if users.pop("guest", None) is not None:
         plan.add_remark(_GUEST_REMARK, "user 'guest'")
     users = {
-        name: each for name, each in users.items() if _add_step_if_valid(plan, "user", User(name))
+        name: user for name, user in users.items() if _add_step_if_valid(plan, "user", User(name))
     }
-    for name, each in users.items():
+    for name, user in users.items():
         plan.add_remark(NO_LOGIN_REMARK, f"user {name!r}")
-        if tags := each.get("tags"):
-            text = ", ".join(map(str, tags)) if isinstance(tags, list) else tags
-            plan.add_remark(_TAGS_REMARK, f"user {name!r}: {text}")
+        if tags := user.get("tags"):
+            tags_text = ", ".join(map(str, tags)) if isinstance(tags, list) else tags
+            plan.add_remark(_TAGS_REMARK, f"user {name!r}: {tags_text}")
     # Denials come first, so that an interrupted import has not granted too much.
     for section, translate in (
         ("topic_permissions", _denying_acls),
         ("permissions", _granting_acls),
     ):
-        acls = [a for e in definitions[section] if e["user"] in users for a in translate(e, plan)]
+        acls = [
+            acl
+            for permission in definitions[section]
+            if permission["user"] in users
+            for acl in translate(permission, plan)
+        ]
         for acl in dict.fromkeys(acls):
             if not _add_step_if_valid(plan, "ACL", acl) and acl.deny:
                 users.pop(name := acl.principal.removeprefix(USER_PREFIX), None)
@@ -161,24 +169,34 @@ def _granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterat
     user = permission["user"]
     vhost = permission["vhost"]
     label = f"user {user!r} in {vhost!r}"
-    all_queues = stored_name(vhost, "")
+    vhost_prefix = stored_name(vhost, "")
     for field, operations in _OPERATIONS.items():
         matches, is_complete = translate_pattern(permission[field])
         resources = []
-        for name, prefixed in matches:
+        for name, is_prefix in matches:
             if name != _DEFAULT_EXCHANGE:
-                resources.append((ResourceType.EXCHANGE, exchange_resource(vhost, name), prefixed))
-                if prefixed and stored_name(vhost, name) != all_queues + name:
+                resources.append((ResourceType.EXCHANGE, exchange_resource(vhost, name), is_prefix))
+                if is_prefix and stored_name(vhost, name) != vhost_prefix + name:
                     is_complete = False  # The topics of such queues do not have this prefix.
                 else:
-                    resources.append((ResourceType.TOPIC, stored_name(vhost, name), prefixed))
-        if field == "write" and any(e.name and e.covers(_DEFAULT_EXCHANGE) for e in matches):
-            resources.append((ResourceType.TOPIC, all_queues, True))
+                    resources.append((ResourceType.TOPIC, stored_name(vhost, name), is_prefix))
+        if field == "write" and any(
+            match.name and match.covers(_DEFAULT_EXCHANGE) for match in matches
+        ):
+            resources.append((ResourceType.TOPIC, vhost_prefix, True))
             plan.add_remark(_ANY_QUEUE_REMARK, label)
         if not is_complete:
-            kept = ", ".join(name + "*" * prefixed for _, name, prefixed in resources) or "nothing"
-            plan.add_remark(_NARROWER_REMARK, f"{label}: {field} {permission[field]} grants {kept}")
-        yield from (Acl(USER_PREFIX + user, each, *on) for on in resources for each in operations)
+            granted_names = (
+                ", ".join(name + "*" * is_prefix for _, name, is_prefix in resources) or "nothing"
+            )
+            plan.add_remark(
+                _NARROWER_REMARK, f"{label}: {field} {permission[field]} grants {granted_names}"
+            )
+        yield from (
+            Acl(USER_PREFIX + user, operation, *resource)
+            for resource in resources
+            for operation in operations
+        )
 
 
 def _denying_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterator[Acl]:

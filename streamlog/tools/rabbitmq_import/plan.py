@@ -43,13 +43,13 @@ class RabbitImportPlan:
 
     def retract_remarks(self, explanation: str, subjects: Iterable[str]) -> None:
         """Remove a warning from the report for those subjects to which it turned out not to apply."""
-        remaining = self.remarks.get(explanation, {})
-        for each in subjects:
-            remaining.pop(each, None)
-        if not remaining:
+        remaining_subjects = self.remarks.get(explanation, {})
+        for subject in subjects:
+            remaining_subjects.pop(subject, None)
+        if not remaining_subjects:
             self.remarks.pop(explanation, None)
 
 
-def label_of(kind: str, item: dict[str, Any]) -> str:
+def label_of(kind: str, definition: dict[str, Any]) -> str:
     """Return a name for a definition in the report, such as "queue 'orders' in '/'"."""
-    return f"{kind} {item['name']!r} in {item['vhost']!r}"
+    return f"{kind} {definition['name']!r} in {definition['vhost']!r}"

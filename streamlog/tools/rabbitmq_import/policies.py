@@ -55,65 +55,77 @@ class PolicyTranslator:
         self._plan = plan
         self._applies_policies = applies
         self._layers = [
-            self._compile_policies(definitions[n]) for n in ("policies", "operator_policies")
+            self._compile_policies(definitions[section])
+            for section in ("policies", "operator_policies")
         ]
 
     def _compile_policies(
         self, policies: list[DefinitionItem]
     ) -> list[tuple[re.Pattern[str], DefinitionItem]]:
-        usable = []
-        for each in sorted(policies, key=lambda each: -each["priority"]):
-            label = label_of("policy", each)
-            keys = each["definition"].keys()
+        compiled_policies = []
+        for policy in sorted(policies, key=lambda policy: -policy["priority"]):
+            label = label_of("policy", policy)
+            keys = policy["definition"].keys()
             if (
-                others := keys
+                unsupported_keys := keys
                 - _ARGUMENT_NAMES["queue"].keys()
                 - _ARGUMENT_NAMES["exchange"].keys()
             ):
                 self._plan.add_remark(
-                    _NO_EQUIVALENT_REMARK, f"{label}: {', '.join(sorted(others))}"
+                    _NO_EQUIVALENT_REMARK, f"{label}: {', '.join(sorted(unsupported_keys))}"
                 )
-            if keys - others:
-                self._plan.add_remark(_LATER_DECLARATIONS_REMARK, f"{label}: {each['pattern']}")
+            if keys - unsupported_keys:
+                self._plan.add_remark(_LATER_DECLARATIONS_REMARK, f"{label}: {policy['pattern']}")
             try:
-                usable.append((re.compile(each["pattern"]), each))
+                compiled_policies.append((re.compile(policy["pattern"]), policy))
             except re.error as error:
                 self._plan.add_remark(_UNREADABLE_REMARK, f"{label}: {error}")
-        return usable
+        return compiled_policies
 
-    def arguments_of(self, kind: str, item: DefinitionItem) -> DefinitionItem:
+    def arguments_of(self, kind: str, definition: DefinitionItem) -> DefinitionItem:
         """Return the arguments with which to declare a "queue" or an "exchange".
 
         They include the effect of the matching policies if the user chose to apply policies.
         """
-        own: DefinitionItem = item["arguments"]
-        merged = dict(own)
+        declared_arguments: DefinitionItem = definition["arguments"]
+        merged_arguments = dict(declared_arguments)
         targets = ["all", f"{kind}s"]
         if kind == "queue":
-            targets.append(f"{own.get('x-queue-type', 'classic')}_queues")
+            targets.append(f"{declared_arguments.get('x-queue-type', 'classic')}_queues")
         for layer in self._layers:
             for pattern, policy in layer:
-                is_for_it = policy["vhost"] == item["vhost"] and policy["apply-to"] in targets
-                if is_for_it and pattern.search(item["name"]):
-                    _merge_policy(merged, policy["definition"], _ARGUMENT_NAMES[kind])
+                is_in_scope = (
+                    policy["vhost"] == definition["vhost"] and policy["apply-to"] in targets
+                )
+                if is_in_scope and pattern.search(definition["name"]):
+                    _merge_policy(merged_arguments, policy["definition"], _ARGUMENT_NAMES[kind])
                     break
-        if added := [f"{k}={json.dumps(v)}" for k, v in merged.items() if own.get(k) != v]:
+        if policy_arguments := [
+            f"{name}={json.dumps(value)}"
+            for name, value in merged_arguments.items()
+            if declared_arguments.get(name) != value
+        ]:
             self._plan.has_policies = True
-            subject = f"{label_of(kind, item)}: {' '.join(added)}"
+            subject = f"{label_of(kind, definition)}: {' '.join(policy_arguments)}"
             self._plan.add_remark(
                 _APPLIED_REMARK if self._applies_policies else _IGNORED_REMARK, subject
             )
-        return merged if self._applies_policies else own
+        return merged_arguments if self._applies_policies else declared_arguments
 
 
 def _merge_policy(
-    arguments: DefinitionItem, definition: DefinitionItem, names: dict[str, str]
+    arguments: DefinitionItem, definition: DefinitionItem, argument_names_by_key: dict[str, str]
 ) -> None:
-    for key, name in names.items():
+    for key, name in argument_names_by_key.items():
         if key in ("delivery-limit", *_RETRY_KEYS) and arguments.get("x-queue-type") != "quorum":
             continue  # RabbitMQ's classic queues have none of these.
         if key in definition:
-            both: tuple[Any, Any] = arguments.get(name, definition[key]), definition[key]
-            arguments[name] = both[0]
-            if key in _LIMIT_KEYS and all(type(each) is int for each in both):
-                arguments[name] = min((each for each in both if each >= 0), default=-1)
+            candidate_values: tuple[Any, Any] = (
+                arguments.get(name, definition[key]),
+                definition[key],
+            )
+            arguments[name] = candidate_values[0]
+            if key in _LIMIT_KEYS and all(type(value) is int for value in candidate_values):
+                arguments[name] = min(
+                    (value for value in candidate_values if value >= 0), default=-1
+                )

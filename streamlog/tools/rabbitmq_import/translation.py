@@ -56,26 +56,31 @@ def build_import_plan(
     plan = RabbitImportPlan()
     left_out = set[tuple[str, str, str]]()
     policies = PolicyTranslator(definitions, plan, applies=applies_policies)
-    used = (e["vhost"] for n in ("exchanges", "queues", "bindings") for e in definitions[n])
-    vhosts = {name: DefinitionItem() for name in used}
-    vhosts |= {each["name"]: each | each["metadata"] for each in definitions["vhosts"]}
+    used_vhosts = (
+        definition["vhost"]
+        for section in ("exchanges", "queues", "bindings")
+        for definition in definitions[section]
+    )
+    vhosts = {name: DefinitionItem() for name in used_vhosts}
+    vhosts |= {vhost["name"]: vhost | vhost["metadata"] for vhost in definitions["vhosts"]}
     plan.steps += [
-        RabbitImportStep("virtual host", f"virtual host {n!r}", {"name": n}) for n in vhosts
+        RabbitImportStep("virtual host", f"virtual host {name!r}", {"name": name})
+        for name in vhosts
     ]
     for kind in (EXCHANGE, QUEUE):
-        for item in definitions[f"{kind}s"]:
-            if kind == EXCHANGE and item["name"] in names.BUILT_IN_EXCHANGES:
+        for definition in definitions[f"{kind}s"]:
+            if kind == EXCHANGE and definition["name"] in names.BUILT_IN_EXCHANGES:
                 continue
-            if not _add_queue_or_exchange_step(plan, policies, kind, item):
-                left_out.add((item["vhost"], kind, item["name"]))
+            if not _add_queue_or_exchange_step(plan, policies, kind, definition):
+                left_out.add((definition["vhost"], kind, definition["name"]))
             elif (
-                vhosts[item["vhost"]].get("default_queue_type") == "quorum"
-                and item["arguments"].get("x-queue-type") == "quorum"
+                vhosts[definition["vhost"]].get("default_queue_type") == "quorum"
+                and definition["arguments"].get("x-queue-type") == "quorum"
             ):
-                plan.add_remark(_DEFAULT_TYPE_REMARK, label_of(kind, item))
-    for item in definitions["bindings"]:
-        if item["source"]:  # The default exchange has its bindings anyway.
-            _add_binding(plan, item, left_out)
+                plan.add_remark(_DEFAULT_TYPE_REMARK, label_of(kind, definition))
+    for definition in definitions["bindings"]:
+        if definition["source"]:  # The default exchange has its bindings anyway.
+            _add_binding(plan, definition, left_out)
     if with_users:
         add_access_steps(definitions, plan)
     _warn_of_skipped_parameters(definitions, plan)
@@ -83,43 +88,45 @@ def build_import_plan(
 
 
 def _add_queue_or_exchange_step(
-    plan: RabbitImportPlan, policies: PolicyTranslator, kind: str, item: DefinitionItem
+    plan: RabbitImportPlan, policies: PolicyTranslator, kind: str, definition: DefinitionItem
 ) -> bool:
-    label = label_of(kind, item)
-    if why := _why_left_out(kind, item):
-        plan.add_remark(why, label)
+    label = label_of(kind, definition)
+    if skip_reason := _why_left_out(kind, definition):
+        plan.add_remark(skip_reason, label)
         return False
-    options = {name: item[name] for name in ("name", "vhost", "durable", "auto_delete")}
-    options["arguments"] = arguments = policies.arguments_of(kind, item)
+    options = {name: definition[name] for name in ("name", "vhost", "durable", "auto_delete")}
+    options["arguments"] = arguments = policies.arguments_of(kind, definition)
     try:
-        names.check_name(kind, item["name"])
-        text = serialize_arguments(parse_arguments(json.dumps(arguments)))
+        names.check_name(kind, definition["name"])
+        arguments_json = serialize_arguments(parse_arguments(json.dumps(arguments)))
         if kind == EXCHANGE:
-            exchange_options(item["type"], text)
-            options |= {"exchange_type": item["type"], "internal": item["internal"]}
-            known = list(EXCHANGE_ARGUMENTS)
+            exchange_options(definition["type"], arguments_json)
+            options |= {"exchange_type": definition["type"], "internal": definition["internal"]}
+            supported_arguments = list(EXCHANGE_ARGUMENTS)
         else:
-            check_new_queue(text, is_transient=False)
-            known = list((meaning := queue_options(text)).by_argument_name())
-            if meaning.max_priority >= PRIORITY_LEVELS_MAX:
+            check_new_queue(arguments_json, is_transient=False)
+            supported_arguments = list(
+                (parsed_options := queue_options(arguments_json)).by_argument_name()
+            )
+            if parsed_options.max_priority >= PRIORITY_LEVELS_MAX:
                 plan.add_remark(_PRIORITIES_REMARK, label)
     except StreamlogError as error:
         plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: {error.message}")
         return False
-    if others := [name for name in arguments if name not in known]:
-        plan.add_remark(_NO_EFFECT_REMARK, f"{label}: {', '.join(others)}")
+    if ignored_arguments := [name for name in arguments if name not in supported_arguments]:
+        plan.add_remark(_NO_EFFECT_REMARK, f"{label}: {', '.join(ignored_arguments)}")
     plan.steps.append(RabbitImportStep(kind, label, options))
     return True
 
 
-def _why_left_out(kind: str, item: DefinitionItem) -> str:
+def _why_left_out(kind: str, definition: DefinitionItem) -> str:
     if kind == QUEUE:
-        if "stream" in (item["arguments"].get("x-queue-type"), item.get("type")):
+        if "stream" in (definition["arguments"].get("x-queue-type"), definition.get("type")):
             return _STREAMS_REMARK
-        is_generated = item["name"].startswith(names.GENERATED_PREFIX)
-        if is_generated or (item["auto_delete"] and not item["durable"]):
+        is_generated = definition["name"].startswith(names.GENERATED_PREFIX)
+        if is_generated or (definition["auto_delete"] and not definition["durable"]):
             return _TEMPORARY_REMARK
-    return _RESERVED_REMARK if _is_reserved_name(kind, item["name"]) else ""
+    return _RESERVED_REMARK if _is_reserved_name(kind, definition["name"]) else ""
 
 
 def _is_reserved_name(kind: str, name: str) -> bool:
@@ -128,13 +135,13 @@ def _is_reserved_name(kind: str, name: str) -> bool:
 
 
 def _add_binding(
-    plan: RabbitImportPlan, item: DefinitionItem, left_out: set[tuple[str, str, str]]
+    plan: RabbitImportPlan, binding: DefinitionItem, left_out: set[tuple[str, str, str]]
 ) -> None:
-    vhost = item["vhost"]
-    source = item["source"]
-    key = item["routing_key"]
-    kind = item["destination_type"]
-    destination = item["destination"]
+    vhost = binding["vhost"]
+    source = binding["source"]
+    key = binding["routing_key"]
+    kind = binding["destination_type"]
+    destination = binding["destination"]
     label = f"binding from {source!r} to {kind} {destination!r} with the key {key!r} in {vhost!r}"
     ends = (EXCHANGE, source), (kind, destination)
     if kind not in (EXCHANGE, QUEUE):
@@ -142,23 +149,23 @@ def _add_binding(
     elif any((vhost, *end) in left_out or _is_reserved_name(*end) for end in ends):
         plan.add_remark(_UNBOUND_REMARK, label)
     else:
-        options = {name: item[name] for name in ("vhost", "source", "destination", "arguments")}
+        options = {name: binding[name] for name in ("vhost", "source", "destination", "arguments")}
         plan.steps.append(
             RabbitImportStep("binding", label, options | {"key": key, "destination_kind": kind})
         )
 
 
 def _warn_of_skipped_parameters(definitions: Definitions, plan: RabbitImportPlan) -> None:
-    for each in definitions["parameters"]:
-        if each["component"] != "operator_policy":
-            plan.add_remark(_PARAMETERS_REMARK, label_of(each["component"], each))
-    for each in definitions["global_parameters"]:
-        if each["name"] not in _AUTOMATIC_PARAMETERS:
-            plan.add_remark(_PARAMETERS_REMARK, f"global parameter {each['name']!r}")
+    for definition in definitions["parameters"]:
+        if definition["component"] != "operator_policy":
+            plan.add_remark(_PARAMETERS_REMARK, label_of(definition["component"], definition))
+    for definition in definitions["global_parameters"]:
+        if definition["name"] not in _AUTOMATIC_PARAMETERS:
+            plan.add_remark(_PARAMETERS_REMARK, f"global parameter {definition['name']!r}")
     for section, noun in (("vhosts", "virtual host"), ("users", "user")):
-        for each in definitions[section]:
-            if each.get("limits"):
-                plan.add_remark(_PARAMETERS_REMARK, f"the limits of {noun} {each['name']!r}")
+        for definition in definitions[section]:
+            if definition.get("limits"):
+                plan.add_remark(_PARAMETERS_REMARK, f"the limits of {noun} {definition['name']!r}")
     for name in definitions:
         if name not in FIELDS_BY_SECTION and name != "operator_policies":
             plan.add_remark(

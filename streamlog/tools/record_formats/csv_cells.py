@@ -90,7 +90,12 @@ class CsvColumn:
         """Infer the column's decimal mark from the cell, if the cell is unambiguous."""
         if self._decimal_mark is None and not _AMBIGUOUS_NUMBER.fullmatch(cell):
             self._decimal_mark = next(
-                (m for m in ".," if m in cell and _PLAIN_DECIMAL_BY_MARK[m].fullmatch(cell)), None
+                (
+                    mark
+                    for mark in ".,"
+                    if mark in cell and _PLAIN_DECIMAL_BY_MARK[mark].fullmatch(cell)
+                ),
+                None,
             )
 
     def cell_to_json(self, cell: str) -> str:
@@ -130,12 +135,12 @@ class CsvColumn:
                 self._warn_once("comma", f"has decimal commas: {cell} is stored as a number")
             return cell.replace(",", ".")
         if self._explicit_decimal_mark is not None:
-            grouped = (
+            grouped_match = (
                 None
                 if _IP_ADDRESS.fullmatch(cell)
                 else _GROUPED_NUMBER_BY_MARK[mark].fullmatch(cell)
             )
-            return grouped and cell.replace(grouped["separator"], "").replace(",", ".")
+            return grouped_match and cell.replace(grouped_match["separator"], "").replace(",", ".")
         if "text" not in self._reported_warning_kinds and not _IP_ADDRESS.fullmatch(cell):
             forms = (*_GROUPED_NUMBER_BY_MARK.values(), *_PLAIN_DECIMAL_BY_MARK.values())
             if any(form.fullmatch(cell) for form in forms):
@@ -153,11 +158,13 @@ class CsvColumn:
         elif number := self._number_json(cell):
             return number
         elif self._decimal_mark != "," or "." not in cell:
-            loose = _LENIENT_NUMBER.fullmatch(cell.replace(self._decimal_mark or ".", "."))
-            if loose and any(map(str.isdigit, cell[: loose.start(4) if loose[4] else None])):
-                sign, whole, fraction, exponent = loose.groups("")
+            lenient_match = _LENIENT_NUMBER.fullmatch(cell.replace(self._decimal_mark or ".", "."))
+            if lenient_match and any(
+                map(str.isdigit, cell[: lenient_match.start(4) if lenient_match[4] else None])
+            ):
+                sign, integer_part, fraction, exponent = lenient_match.groups("")
                 minus = "" if sign in {"", "+"} else "-"
-                return f"{minus}{whole or 0}{fraction and '.'}{fraction}{exponent}"
+                return f"{minus}{integer_part or 0}{fraction and '.'}{fraction}{exponent}"
         raise LineUnreadable(
             f"its {self.name!r} is {quote_shortened(cell)}, but --column-type demands a {self._kind}; see also"
             " --null and --decimal-mark"

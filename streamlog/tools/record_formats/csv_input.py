@@ -104,31 +104,33 @@ class CsvInput(InputSplitter):
         Raises CommandFailed, before any row is returned, if the header or the delimiter is unusable.
         """
         lines = self._split_lines(block)
-        too_long = f"it is longer than {LINE_BYTES_MAX} bytes" * (
+        length_error = f"it is longer than {LINE_BYTES_MAX} bytes" * (
             len(self._partial_line) > LINE_BYTES_MAX
         )
-        self.error = self._utf8_converter.error or too_long
-        items: list[bytes] = []
+        self.error = self._utf8_converter.error or length_error
+        completed_rows: list[bytes] = []
         if self._row_splitter is None:
-            items, lines = self._find_table_start(lines, final=not block or bool(self.error))
+            completed_rows, lines = self._find_table_start(
+                lines, final=not block or bool(self.error)
+            )
         if self._row_splitter is not None:
             rows = self._row_splitter.feed(lines, final=not block)
             if rows and not self._columns:
-                self._begin_table(rows, self._item_count + len(items) + 1)
-            items += rows
+                self._begin_table(rows, self._item_count + len(completed_rows) + 1)
+            completed_rows += rows
             self.error = self.error or self._row_splitter.error
         if not (block or self._columns or self.error):
             self._notify_user("the input is empty: it has no header and no rows")
-        self._item_count += len(items)
-        return items
+        self._item_count += len(completed_rows)
+        return completed_rows
 
     def _split_lines(self, block: bytes) -> list[bytes]:
         data = self._utf8_converter.feed(block)
         if not self._item_count and not self._first_lines:
             start = bytes(self._partial_line[:8]) + data[:8]
-            for magic, what in _NON_CSV_SIGNATURES.items():
+            for magic, format_name in _NON_CSV_SIGNATURES.items():
                 if start.startswith(magic) and not self._options.skip_lines:
-                    raise _unusable_input_error(f"the input is not CSV: it is {what}")
+                    raise _unusable_input_error(f"the input is not CSV: it is {format_name}")
         self._partial_line += data
         if block and b"\n" not in data and b"\r" not in data:
             return []
@@ -148,32 +150,32 @@ class CsvInput(InputSplitter):
         Return an empty entry for each skipped line, and the table's first lines, or [] if more are
         needed.
         """
-        above: list[bytes] = []
+        skipped_lines: list[bytes] = []
         for line in lines:
             if self._first_lines:
                 self._first_lines.append(line)
                 continue
-            if declared := _DELIMITER_LINE.fullmatch(line):
-                self._delimiter = self._delimiter or declared[1].decode("latin-1")
-            elif self._item_count + len(above) >= self._options.skip_lines and line.strip(
+            if delimiter_match := _DELIMITER_LINE.fullmatch(line):
+                self._delimiter = self._delimiter or delimiter_match[1].decode("latin-1")
+            elif self._item_count + len(skipped_lines) >= self._options.skip_lines and line.strip(
                 b' ,;"\t\r\n'
             ):
                 self._first_lines.append(line)
                 continue
-            above.append(b"")
+            skipped_lines.append(b"")
         if not self._first_lines or (len(self._first_lines) < DETECTION_LINES_MIN and not final):
-            return above, []
-        head = self._first_lines
+            return skipped_lines, []
+        first_lines = self._first_lines
         self._first_lines = []
         try:
             self._row_splitter = CsvRowSplitter(
-                self._delimiter or detect_delimiter(head[:SAMPLE_LINES])
+                self._delimiter or detect_delimiter(first_lines[:SAMPLE_LINES])
             )
         except LineUnreadable as error:
             raise _unusable_input_error(
-                f"line {self._item_count + len(above) + 1}: {error}"
+                f"line {self._item_count + len(skipped_lines) + 1}: {error}"
             ) from None
-        return above, head
+        return skipped_lines, first_lines
 
     def _begin_table(self, rows: list[bytes], line: int) -> None:
         """Set up the columns from the table's first rows, and replace the header row by an empty one.
@@ -182,54 +184,56 @@ class CsvInput(InputSplitter):
         """
         assert self._row_splitter is not None
         sample: list[tuple[int, list[str]]] = []
-        for number, row in enumerate(rows[:SAMPLE_ROWS], line):
+        for line_number, row in enumerate(rows[:SAMPLE_ROWS], line):
             with suppress(LineUnreadable):  # `parse` reports a bad row later.
                 if any(cells := self._row_splitter.split_cells(row)):
-                    sample.append((number, cells))
-        where = "--columns"
+                    sample.append((line_number, cells))
+        names_source = "--columns"
         try:
             if self._options.columns is not None:
                 names = list(self._options.columns)
             else:
-                where = f"the header on line {line}"
+                names_source = f"the header on line {line}"
                 self._header = self._row_splitter.split_cells(rows[0])
                 rows[0] = b""
                 names = self._header_names(sample[1:SAMPLE_LINES])
             self._make_columns(names)
         except LineUnreadable as error:
-            raise _unusable_input_error(f"{where} cannot be used: {error}") from None
+            raise _unusable_input_error(f"{names_source} cannot be used: {error}") from None
         for _, cells in sample:
             for (_, column), cell in zip(self._columns, cells, strict=False):
                 column.infer_decimal_mark(cell)
 
-    def _header_names(self, below: list[tuple[int, list[str]]]) -> list[str]:
+    def _header_names(self, rows_below: list[tuple[int, list[str]]]) -> list[str]:
         """Return the column names in the header row.
 
         Raises LineUnreadable if that row looks like a title or like data.
         """
         names = [" ".join(name.split()) for name in self._header]
-        for index, (number, cells) in enumerate(below[:-1]):
+        for index, (line_number, cells) in enumerate(rows_below[:-1]):
             is_wider = any(cells[len(names) :]) or not all(names[1 : _used_cell_count(cells)])
-            agrees = all(len(later) == len(cells) for _, later in below[index:])
+            has_same_width = all(
+                len(later_cells) == len(cells) for _, later_cells in rows_below[index:]
+            )
             if (
                 is_wider
-                and agrees
+                and has_same_width
                 and all(cells[1 : _used_cell_count(cells)])
                 and not any(map(_NUMBER_OR_DATE.fullmatch, cells))
             ):
                 raise LineUnreadable(
-                    f"it seems to be a title, and the header seems to be on line {number}; if so,"
-                    f" give --skip-lines {number - 1}"
+                    f"it seems to be a title, and the header seems to be on line {line_number}; if so,"
+                    f" give --skip-lines {line_number - 1}"
                 )
-        no_header = "if the file has no header, name its columns with --columns"
+        no_header_hint = "if the file has no header, name its columns with --columns"
         if _NUMBER_OR_DATE.fullmatch(names[0]):
             raise LineUnreadable(
-                f"it begins with {quote_shortened(names[0])}, which looks like data; {no_header} (and pass over"
+                f"it begins with {quote_shortened(names[0])}, which looks like data; {no_header_hint} (and pass over"
                 " a header of numbers with --skip-lines 1)"
             )
-        if numbers := [name for name in names if _NUMBER_OR_DATE.fullmatch(name)]:
+        if numeric_names := [name for name in names if _NUMBER_OR_DATE.fullmatch(name)]:
             self._notify_user(
-                f"the header names a column {quote_shortened(numbers[0])}; {no_header}"
+                f"the header names a column {quote_shortened(numeric_names[0])}; {no_header_hint}"
             )
         if not names[0]:  # pandas and R leave the column of row labels unnamed.
             names[0] = "column_1"
@@ -238,19 +242,21 @@ class CsvInput(InputSplitter):
 
     def _make_columns(self, names: list[str]) -> None:
         assert self._row_splitter is not None
-        named = [name for name in names if name]
-        seen: set[str] = set()
-        for name in named:
-            if name.casefold() in seen:  # SQL ignores case, too.
+        nonempty_names = [name for name in names if name]
+        seen_names: set[str] = set()
+        for name in nonempty_names:
+            if name.casefold() in seen_names:  # SQL ignores case, too.
                 raise LineUnreadable(
                     f"it has the column {quote_shortened(name)} twice; --skip-lines and --columns replace a"
                     " header"
                 )
-            seen.add(name.casefold())
+            seen_names.add(name.casefold())
         options = self._options
-        types = {find_field_name(name, named): kind for name, kind in options.types.items()}
+        types = {
+            find_field_name(name, nonempty_names): kind for name, kind in options.types.items()
+        }
         self._field_indexes = {
-            name: names.index(find_field_name(name, named)) for name in self._fields.names
+            name: names.index(find_field_name(name, nonempty_names)) for name in self._fields.names
         }
         self._required_cell_count = _used_cell_count(names)
         for name in names:
@@ -298,9 +304,9 @@ class CsvInput(InputSplitter):
             elif not cell or cell == null:
                 cells[index] = ""
                 members.append(f"{name}null")
-            elif cell[0] == "=" and (forced := _FORCED_TEXT.fullmatch(cell)):
-                cells[index] = forced[1]
-                members.append(name + json_string(forced[1]))
+            elif cell[0] == "=" and (forced_text_match := _FORCED_TEXT.fullmatch(cell)):
+                cells[index] = forced_text_match[1]
+                members.append(name + json_string(forced_text_match[1]))
             else:
                 members.append(name + column.cell_to_json(cell))
         value = f"{{{','.join(members)}}}".encode()
@@ -330,5 +336,5 @@ def _used_cell_count(cells: Sequence[str]) -> int:
     return max((index + 1 for index, cell in enumerate(cells) if cell), default=0)
 
 
-def _unusable_input_error(why: str) -> CommandFailed:
-    return CommandFailed(f"{why}; nothing was stored", EXIT_USAGE)
+def _unusable_input_error(reason: str) -> CommandFailed:
+    return CommandFailed(f"{reason}; nothing was stored", EXIT_USAGE)

@@ -30,13 +30,13 @@ class CsvRowSplitter:
         self.delimiter = delimiter
         self.error = ""
         """Why the input cannot be read beyond the last returned row, or ""."""
-        escaped = re.escape(delimiter)
+        escaped_delimiter = re.escape(delimiter)
         # A quote opens a cell only at the cell's start: 5" is an ordinary text.
         self._find_closing_quotes = re.compile(
-            rf'(?:^|{escaped}) *"[^"]*(?:""[^"]*)*("?)'.encode()
+            rf'(?:^|{escaped_delimiter}) *"[^"]*(?:""[^"]*)*("?)'.encode()
         ).findall
         self._match_cell = re.compile(
-            rf'(?: *"([^"]*(?:""[^"]*)*)" *|(?! *")([^{escaped}]*))({escaped}|\Z)'
+            rf'(?: *"([^"]*(?:""[^"]*)*)" *|(?! *")([^{escaped_delimiter}]*))({escaped_delimiter}|\Z)'
         ).match
         self._unclosed_lines: list[bytes] = []
         """The lines of a row whose quote is not closed yet."""
@@ -44,27 +44,27 @@ class CsvRowSplitter:
 
     def feed(self, lines: Sequence[bytes], *, final: bool) -> list[bytes]:
         """Add lines, including their line endings, and return the rows that they complete."""
-        items: list[bytes] = []
+        rows: list[bytes] = []
         for line in lines:
             if self._unclosed_lines:
-                is_open = b"" in self._find_closing_quotes(b'"' + line)
+                is_quote_open = b"" in self._find_closing_quotes(b'"' + line)
             else:
-                is_open = b'"' in line and b"" in self._find_closing_quotes(line)
-            if is_open:
+                is_quote_open = b'"' in line and b"" in self._find_closing_quotes(line)
+            if is_quote_open:
                 self._unclosed_lines.append(line)
                 self._unclosed_bytes += len(line)
             elif self._unclosed_lines:
-                items += [
+                rows += [
                     b"".join([*self._unclosed_lines, line.rstrip(b"\r\n")]),
                     *[b""] * len(self._unclosed_lines),
                 ]
                 self._unclosed_lines = []
                 self._unclosed_bytes = 0
             else:
-                items.append(line.rstrip(b"\r\n"))
+                rows.append(line.rstrip(b"\r\n"))
         if self._unclosed_lines and (final or self._unclosed_bytes > LINE_BYTES_MAX):
             self.error = 'a quote (") that opens one of its cells is never closed'
-        return items
+        return rows
 
     def split_cells(self, row: bytes) -> list[str]:
         """Return the texts of a row's cells, without quotes and padding. Raises LineUnreadable."""
@@ -81,8 +81,10 @@ class CsvRowSplitter:
         cells: list[str] = []
         position = 0
         while match := self._match_cell(text, position):
-            quoted, bare, delimiter = match.groups()
-            cells.append(bare.strip() if quoted is None else quoted.replace('""', '"'))
+            quoted_cell, unquoted_cell, delimiter = match.groups()
+            cells.append(
+                unquoted_cell.strip() if quoted_cell is None else quoted_cell.replace('""', '"')
+            )
             if not delimiter:
                 return cells
             position = match.end()
@@ -96,13 +98,24 @@ def detect_delimiter(lines: Sequence[bytes]) -> str:
     """Detect the delimiter from the first lines. Raises LineUnreadable if several fit."""
     text = _QUOTED.sub("", b"".join(lines).decode(errors="replace"))
     header, *rows = [row for row in re.split("[\r\n]", text) if row.strip()] or [""]
-    found = [each for each in DELIMITERS if each in header]
-    if not found:  # There is a single column, or this line is a title above the table.
-        last = rows[-2:]
-        return next((each for each in ";\t|" if last and all(each in row for row in last)), ",")
-    fitting = [each for each in found if all(row.count(each) == header.count(each) for row in rows)]
-    if len(found) > 1 and len(fitting) != 1:
-        raise LineUnreadable(
-            f"it could be separated by {' or '.join(map(repr, found))}; choose with --delimiter"
+    candidates = [delimiter for delimiter in DELIMITERS if delimiter in header]
+    if not candidates:  # There is a single column, or this line is a title above the table.
+        last_rows = rows[-2:]
+        return next(
+            (
+                delimiter
+                for delimiter in ";\t|"
+                if last_rows and all(delimiter in row for row in last_rows)
+            ),
+            ",",
         )
-    return fitting[0] if len(found) > 1 else found[0]
+    consistent_delimiters = [
+        delimiter
+        for delimiter in candidates
+        if all(row.count(delimiter) == header.count(delimiter) for row in rows)
+    ]
+    if len(candidates) > 1 and len(consistent_delimiters) != 1:
+        raise LineUnreadable(
+            f"it could be separated by {' or '.join(map(repr, candidates))}; choose with --delimiter"
+        )
+    return consistent_delimiters[0] if len(candidates) > 1 else candidates[0]

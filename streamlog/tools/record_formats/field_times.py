@@ -65,15 +65,15 @@ class TimestampFieldParser:
         if time_ms is not None and 0 <= time_ms <= TIME_MS_MAX:
             return time_ms
         if time_ms is not None:
-            why = "is not between the years 1970 and 9999"
+            problem = "is not between the years 1970 and 9999"
         elif self._format is not None:
-            why = f"does not match --timestamp-format {self._format!r}"
+            problem = f"does not match --timestamp-format {self._format!r}"
         else:
-            why = (
+            problem = (
                 "is neither ISO 8601 (2026-01-31T12:00Z) nor a recent Unix time; describe it with"
                 " --timestamp-format, such as '%d/%m/%Y %H:%M', '%m/%d/%Y' or s for seconds"
             )
-        raise LineUnreadable(f"its {self.field!r} is {quote_shortened(text)}, which {why}")
+        raise LineUnreadable(f"its {self.field!r} is {quote_shortened(text)}, which {problem}")
 
     def _to_unix_ms(self, text: str) -> int | None:
         if self._format is not None and self._format not in _MS_PER_UNIT:
@@ -91,8 +91,10 @@ class TimestampFieldParser:
 
     def _datetime_to_ms(self, moment: datetime, text: str) -> int:
         if moment.tzinfo is None:
-            first, second = (self._with_time_zone(moment.replace(fold=fold)) for fold in (0, 1))
-            if first.timestamp() != second.timestamp():
+            first_candidate, second_candidate = (
+                self._with_time_zone(moment.replace(fold=fold)) for fold in (0, 1)
+            )
+            if first_candidate.timestamp() != second_candidate.timestamp():
                 raise LineUnreadable(
                     f"its {self.field!r} is {quote_shortened(text)}, which occurs twice or never because the"
                     " clocks change then; add its offset, or give a fixed one, as --time-zone +01:00"
@@ -101,9 +103,9 @@ class TimestampFieldParser:
                 self._reported_assumptions.add("zone")
                 self._notify_user(
                     f"{self.field!r} has no time zone, so it is read as local time"
-                    f" ({first.tzname()}); --time-zone chooses another zone"
+                    f" ({first_candidate.tzname()}); --time-zone chooses another zone"
                 )
-            moment = first
+            moment = first_candidate
         return (moment - _EPOCH) // timedelta(milliseconds=1)
 
     def _with_time_zone(self, moment: datetime) -> datetime:

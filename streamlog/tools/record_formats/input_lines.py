@@ -115,13 +115,13 @@ class LineSplitter(InputSplitter):
     def feed(self, block: bytes) -> list[bytes]:
         """Add a block of input, and return the lines that it completes. An empty block ends the input."""
         data = block if self._utf8_converter is None else self._utf8_converter.feed(block)
-        *lines, last = data.split(b"\n")
+        *lines, partial_line = data.split(b"\n")
         if lines:
             lines[0] = b"".join([*self._partial_line, lines[0]])
             self._partial_line = []
             self._partial_line_bytes = 0
-        self._partial_line.append(last)
-        self._partial_line_bytes += len(last)
+        self._partial_line.append(partial_line)
+        self._partial_line_bytes += len(partial_line)
         if self._utf8_converter is not None and self._utf8_converter.error:
             self.error = self._utf8_converter.error
         elif self._partial_line_bytes > LINE_BYTES_MAX:
@@ -155,24 +155,24 @@ class LineSplitter(InputSplitter):
             self._warn_of_suspicious_lines(lines, b"\n".join(lines))
         return lines
 
-    def _warn_of_suspicious_lines(self, lines: list[bytes], joined: bytes) -> None:
+    def _warn_of_suspicious_lines(self, lines: list[bytes], joined_lines: bytes) -> None:
         """Warn about the first line that keeps a carriage return, and the first that is not UTF-8."""
-        if self._checks_line_endings and not self._uses_crlf and b"\r" in joined:
-            ends = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
-            if (index := next(ends, None)) is not None:
+        if self._checks_line_endings and not self._uses_crlf and b"\r" in joined_lines:
+            crlf_indexes = (index for index, line in enumerate(lines) if line.endswith(b"\r"))
+            if (index := next(crlf_indexes, None)) is not None:
                 self._checks_line_endings = False
                 self._notify_user(
                     rf"line {self._line_count + index + 1} ends with \r\n, and its \r is stored with it;"
                     r" a format such as -f '%v\r\n', leaves it out, and --raw hides this note"
                 )
-        if self._checks_utf8 and not joined.isascii():
+        if self._checks_utf8 and not joined_lines.isascii():
             try:
-                joined.decode()
+                joined_lines.decode()
             except UnicodeDecodeError as error:
                 self._checks_utf8 = False
-                number = self._line_count + joined.count(b"\n", 0, error.start) + 1
+                line_number = self._line_count + joined_lines.count(b"\n", 0, error.start) + 1
                 self._notify_user(
-                    f"line {number} is not UTF-8, and is stored as it is: --encoding windows-1252, or"
+                    f"line {line_number} is not UTF-8, and is stored as it is: --encoding windows-1252, or"
                     " the file's real encoding, converts it, and --raw hides this note"
                 )
 
@@ -202,12 +202,12 @@ async def read_lines(descriptor: int, splitter: InputSplitter) -> AsyncIterator[
     """
     loop = asyncio.get_running_loop()
     blocks: asyncio.Queue[bytes | OSError] = asyncio.Queue()
-    room = threading.Semaphore(BLOCKS_AHEAD)
+    free_slots = threading.Semaphore(BLOCKS_AHEAD)
 
     def read() -> None:
         block: bytes | OSError = b"more"
         while block and not isinstance(block, OSError):
-            room.acquire()
+            free_slots.acquire()
             try:
                 block = os.read(descriptor, BLOCK_BYTES)
             except OSError as error:
@@ -223,7 +223,7 @@ async def read_lines(descriptor: int, splitter: InputSplitter) -> AsyncIterator[
         block = await blocks.get()
         if isinstance(block, OSError):
             raise LineUnreadable(f"the input cannot be read: {block.strerror}")
-        room.release()
+        free_slots.release()
         if lines := splitter.feed(block):
             yield lines
         if splitter.error:

@@ -41,10 +41,10 @@ class Utf8Converter:
         if encoding is not None:
             try:
                 newline = "\n".encode(encoding)
-                known = _new_decoder(encoding).decode(newline, True) == "\n"
+                is_supported = _new_decoder(encoding).decode(newline, True) == "\n"
             except (LookupError, UnicodeError):
-                known = False
-            if not known:
+                is_supported = False
+            if not is_supported:
                 raise CommandFailed(
                     f"--encoding {encoding!r} is unknown; known are utf-8, utf-16, windows-1252,"
                     " iso-8859-15, shift_jis, gb18030 and the others of Python's codecs",

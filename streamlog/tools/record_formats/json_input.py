@@ -36,15 +36,15 @@ DROPPED_NAMES_MAX: Final = 100
 """The most dropped fields that are reported in notes."""
 
 
-def dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def dict_without_duplicates(members: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build a JSON object from its pairs. Raises LineUnreadable if a name occurs twice."""
-    fields = dict(pairs)
-    if len(fields) < len(pairs):
-        seen: set[str] = set()
-        for name, _ in pairs:
-            if name in seen:
+    fields = dict(members)
+    if len(fields) < len(members):
+        seen_names: set[str] = set()
+        for name, _ in members:
+            if name in seen_names:
                 raise LineUnreadable(f"it has the field {quote_names([name])} twice")
-            seen.add(name)
+            seen_names.add(name)
     return fields
 
 
@@ -119,35 +119,41 @@ class JsonInput(InputSplitter):
         An empty block ends the input.
         """
         if self._first_blocks is not None:
-            items = self._detect_layout(block)
+            object_texts = self._detect_layout(block)
         elif self._object_splitter is not None:
-            items = self._split_objects(self._utf8_converter.feed(block), final=not block)
+            object_texts = self._split_objects(self._utf8_converter.feed(block), final=not block)
         else:
-            items = self._line_splitter.feed(block)
+            object_texts = self._line_splitter.feed(block)
         self.error = self._line_splitter.error or self.error
-        self._item_count += len(items)
+        self._item_count += len(object_texts)
         if self._objects_are_records is None:
-            self._detect_object_kind(items)
-        return items
+            self._detect_object_kind(object_texts)
+        return object_texts
 
     def _detect_layout(self, block: bytes) -> list[bytes]:
         assert self._first_blocks is not None
         self._first_blocks.append(block)
         self._first_text += self._utf8_converter.feed(block)
-        first, newline, _ = self._first_text.lstrip().partition(b"\n")
-        is_known = newline or first.startswith(b"[") or len(self._first_text) > BLOCK_BYTES
-        if block and not is_known and not self._utf8_converter.error:
+        first_line, newline, _ = self._first_text.lstrip().partition(b"\n")
+        is_layout_known = (
+            newline or first_line.startswith(b"[") or len(self._first_text) > BLOCK_BYTES
+        )
+        if block and not is_layout_known and not self._utf8_converter.error:
             return []
         blocks = self._first_blocks
         text = self._first_text
         self._first_blocks = None
         self._first_text = b""
-        continues = first.startswith(b"{") and first.rstrip().endswith((b"{", b"[", b","))
-        if first.startswith(b"[") or (continues and newline):
+        is_multiline_object = first_line.startswith(b"{") and first_line.rstrip().endswith(
+            (b"{", b"[", b",")
+        )
+        if first_line.startswith(b"[") or (is_multiline_object and newline):
             self._object_splitter = JsonObjectSplitter()
             self.unit = "object"
             return self._split_objects(text, final=not block)
-        return [line for each in blocks for line in self._line_splitter.feed(each)]
+        return [
+            line for buffered_block in blocks for line in self._line_splitter.feed(buffered_block)
+        ]
 
     def _split_objects(self, text: bytes, *, final: bool) -> list[bytes]:
         assert self._object_splitter is not None
@@ -165,33 +171,33 @@ class JsonInput(InputSplitter):
         lines = [*self._object_splitter.lines, self._object_splitter.line]
         return f"object {number} (line {lines[number - self._item_count - 2]})"
 
-    def _detect_object_kind(self, items: list[bytes]) -> None:
+    def _detect_object_kind(self, object_texts: list[bytes]) -> None:
         """Decide from the first valid object whether objects describe whole records or are values.
 
         That object decides even if `--from-line` skips it.
         """
-        for item in items:
+        for object_text in object_texts:
             with suppress(LineUnreadable):
                 content = self._decode_object(
-                    _RECORD_DECODER, item.decode(errors="surrogateescape")
+                    _RECORD_DECODER, object_text.decode(errors="surrogateescape")
                 )
                 has_value = "value" in content or "payload" in content
-                foreign, lookalikes = (
+                foreign_fields, lookalikes = (
                     unknown_fields(content),
                     user_fields_named_like_metadata(content),
                 )
                 self._may_drop_unknown_fields = has_value and has_record_position(content)
                 self._objects_are_records = has_value and (
-                    self._may_drop_unknown_fields or not foreign + lookalikes
+                    self._may_drop_unknown_fields or not foreign_fields + lookalikes
                 )
                 if has_value and not self._objects_are_records:
-                    why = (
-                        f"a record has no field {quote_names(foreign)}"
-                        if foreign
+                    reason = (
+                        f"a record has no field {quote_names(foreign_fields)}"
+                        if foreign_fields
                         else f"{quote_names(lookalikes)} would be lost otherwise"
                     )
                     self._notify_user(
-                        f"each object is stored whole, because {why};"
+                        f"each object is stored whole, because {reason};"
                         " -f json-records stores only the value"
                     )
                 return
@@ -228,19 +234,19 @@ class JsonInput(InputSplitter):
         return content
 
     def _to_record(self, content: dict[str, Any]) -> ParsedRecord:
-        whole = "-f json-values stores each object whole"
+        json_values_hint = "-f json-values stores each object whole"
         if "value" not in content and "payload" not in content:
-            raise LineUnreadable(f'its "value" is missing; {whole}')
-        dropped = unknown_fields(content) + user_fields_named_like_metadata(content)
-        if dropped and not self._may_drop_unknown_fields:
+            raise LineUnreadable(f'its "value" is missing; {json_values_hint}')
+        dropped_fields = unknown_fields(content) + user_fields_named_like_metadata(content)
+        if dropped_fields and not self._may_drop_unknown_fields:
             raise LineUnreadable(
-                f"it has {_fields_phrase(dropped)}, which would be lost, because the objects"
-                f" before it were read as records; {whole}"
+                f"it has {_fields_phrase(dropped_fields)}, which would be lost, because the objects"
+                f" before it were read as records; {json_values_hint}"
             )
-        stored = [
+        base64_parts = [
             part for part in schema_decoded_parts(content) if part not in self._schema_encoded_parts
         ]
-        for part in stored:
+        for part in base64_parts:
             if part not in self._warned_base64_parts:
                 self._warned_base64_parts.add(part)
                 self._notify_user(
@@ -248,11 +254,15 @@ class JsonInput(InputSplitter):
                     f' --{part}-subject encodes "{part}" instead'
                 )
         try:
-            record = record_of_json(content, stored)
+            record = record_of_json(content, base64_parts)
         except LineUnreadable as error:
-            raise LineUnreadable(f"{error}; {whole}") from None
-        if dropped and (new := [name for name in dropped if name not in self._dropped_fields]):
-            self._warn_of_dropped_fields(new, whole)
+            raise LineUnreadable(f"{error}; {json_values_hint}") from None
+        if dropped_fields and (
+            unreported_fields := [
+                name for name in dropped_fields if name not in self._dropped_fields
+            ]
+        ):
+            self._warn_of_dropped_fields(unreported_fields, json_values_hint)
         return record
 
     def _warn_of_dropped_fields(self, names: list[str], advice: str) -> None:
@@ -268,9 +278,9 @@ def _fields_phrase(names: list[str]) -> str:
 
 def _field_text(content: dict[str, Any], name: str) -> str | None:
     """Return the text of a field. A name with dots may lead into nested objects."""
-    outer, dot, inner = name.partition(".")
-    if dot and name not in content and isinstance(content.get(outer), dict):
-        return _field_text(content[outer], inner)
+    outer_name, dot, inner_name = name.partition(".")
+    if dot and name not in content and isinstance(content.get(outer_name), dict):
+        return _field_text(content[outer_name], inner_name)
     value = content[find_field_name(name, content)]
     if isinstance(value, dict | list):
         raise LineUnreadable(f"its {name!r} is an object or an array; name a text or a number")

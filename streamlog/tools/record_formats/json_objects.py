@@ -68,8 +68,8 @@ class JsonObjectSplitter:
         if len(self._buffer) > LINE_BYTES_MAX:
             self.error = f"it is longer than {LINE_BYTES_MAX} bytes, or a bracket is not closed"
         elif final and (self._depth or self._state != "outside"):
-            missing = "it is complete" if self._depth else "the ] that closes the array"
-            self.error = f"the input ends before {missing}; the file may be cut off"
+            expected_ending = "it is complete" if self._depth else "the ] that closes the array"
+            self.error = f"the input ends before {expected_ending}; the file may be cut off"
         return objects
 
     def _mark_consumed(self) -> None:
@@ -86,30 +86,32 @@ class JsonObjectSplitter:
     def _find_object_start(self) -> bool:
         """Advance past the opening brace of the next object. Return False if the buffer has none."""
         while True:
-            found = self._skip(_SPACE)
+            next_byte = self._skip(_SPACE)
             self._mark_consumed()
-            if not found:
+            if not next_byte:
                 return False
-            if found not in _TRANSITIONS[self._state]:
-                rest = self._buffer[self._position : self._position + 20].decode(errors="ignore")
+            if next_byte not in _TRANSITIONS[self._state]:
+                upcoming_text = self._buffer[self._position : self._position + 20].decode(
+                    errors="ignore"
+                )
                 self.error = (
-                    f"the input has {rest[:1]!r} where {_EXPECTED_BY_STATE[self._state]} must be"
-                    + hint_for_json_mistake(rest)
+                    f"the input has {upcoming_text[:1]!r} where {_EXPECTED_BY_STATE[self._state]} must be"
+                    + hint_for_json_mistake(upcoming_text)
                 )
                 return False
-            self._state = _TRANSITIONS[self._state][found]
+            self._state = _TRANSITIONS[self._state][next_byte]
             self._position += 1
-            if found == b"{":
+            if next_byte == b"{":
                 self._depth = 1
                 return True
 
     def _find_object_end(self) -> bool:
         """Advance past the current object's closing brace. Return False if the buffer ends first."""
         while self._depth:
-            found = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)
-            if not found or (found == b"\\" and self._position + 1 == len(self._buffer)):
+            next_byte = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)
+            if not next_byte or (next_byte == b"\\" and self._position + 1 == len(self._buffer)):
                 return False
-            if found == b'"':
+            if next_byte == b'"':
                 self._in_string = not self._in_string
             elif self._in_string:
                 self.error = (
@@ -117,6 +119,6 @@ class JsonObjectSplitter:
                 )
                 return False
             else:
-                self._depth += 1 if found in b"[{" else -1
+                self._depth += 1 if next_byte in b"[{" else -1
             self._position += 1
         return True

@@ -25,7 +25,7 @@ _HEADER_FIELDS: Final = frozenset({"name", "value", "value_encoding"})
 def has_record_position(content: dict[str, Any]) -> bool:
     """Return whether a JSON object has a topic, a partition and an offset, as consumers print them."""
     numbers = (content.get("partition"), content.get("offset"))
-    return isinstance(content.get("topic"), str) and all(type(each) is int for each in numbers)
+    return isinstance(content.get("topic"), str) and all(type(number) is int for number in numbers)
 
 
 def user_fields_named_like_metadata(content: dict[str, Any]) -> list[str]:
@@ -47,7 +47,7 @@ def _known_fields(content: dict[str, Any]) -> frozenset[str]:
         return _STREAMLOG_FIELDS
     parts = schema_decoded_parts(content)
     return _STREAMLOG_FIELDS | {
-        f"{part}_{ending}" for part in parts for ending in ("schema_id", "base64")
+        f"{part}_{suffix}" for part in parts for suffix in ("schema_id", "base64")
     }
 
 
@@ -62,48 +62,58 @@ def schema_decoded_parts(content: dict[str, Any]) -> list[str]:
 
 def unknown_fields(content: dict[str, Any]) -> list[str]:
     """Return the fields of a JSON object that would be lost if it were read as a whole record."""
-    known = _known_fields(content)
-    foreign = [] if content.keys() <= known else [name for name in content if name not in known]
+    known_fields = _known_fields(content)
+    foreign_fields = (
+        []
+        if content.keys() <= known_fields
+        else [name for name in content if name not in known_fields]
+    )
     encodings = ("key_encoding", "value_encoding")
-    foreign += [name for name in encodings if content.get(name) not in (None, "base64")]
+    foreign_fields += [name for name in encodings if content.get(name) not in (None, "base64")]
     headers = content.get("headers")
     if isinstance(headers, list):
         for header in headers:
             if isinstance(header, dict) and not header.keys() <= _HEADER_FIELDS:
-                foreign += [f"headers.{name}" for name in header if name not in _HEADER_FIELDS]
+                foreign_fields += [
+                    f"headers.{name}" for name in header if name not in _HEADER_FIELDS
+                ]
     elif headers:
-        foreign.append("headers")
-    return foreign
+        foreign_fields.append("headers")
+    return foreign_fields
 
 
-def record_of_json(content: dict[str, Any], stored: Collection[str] = ()) -> ParsedRecord:
+def record_of_json(content: dict[str, Any], base64_parts: Collection[str] = ()) -> ParsedRecord:
     """Convert a JSON object with a "value" or a "payload" to a record. Raises LineUnreadable.
 
-    The object's topic, partition and offset are ignored. `stored` names which of "key" and "value" to
+    The object's topic, partition and offset are ignored. `base64_parts` names which of "key" and "value" to
     take from their raw bytes in base64 instead of from their decoded fields.
     """
-    key, value = (f"{part}_base64" if part in stored else part for part in ("key", "value"))
-    time = "timestamp_ms"
+    key_field, value_field = (
+        f"{part}_base64" if part in base64_parts else part for part in ("key", "value")
+    )
+    timestamp_field = "timestamp_ms"
     errors = "strict"
     headers = _list_field(content, "headers")
     if "payload" in content and "value" not in content:
         # kcat writes bytes as they are, also those that are not UTF-8, and names and values of
         # headers in turn.
-        value = "payload"
-        time = "ts"
+        value_field = "payload"
+        timestamp_field = "ts"
         errors = "surrogateescape"
         if len(headers) % 2:
             raise LineUnreadable("a header has no name")
-        pairs = zip(headers[::2], headers[1::2], strict=True)
-        headers = [{"name": name, "value": each} for name, each in pairs]
-    if not all(isinstance(each, dict) and isinstance(each.get("name"), str) for each in headers):
+        header_pairs = zip(headers[::2], headers[1::2], strict=True)
+        headers = [{"name": name, "value": header_value} for name, header_value in header_pairs]
+    if not all(
+        isinstance(header, dict) and isinstance(header.get("name"), str) for header in headers
+    ):
         raise LineUnreadable("a header has no name")
     return ParsedRecord(
-        _bytes_field(content, key, errors),
-        _bytes_field(content, value, errors),
+        _bytes_field(content, key_field, errors),
+        _bytes_field(content, value_field, errors),
         [(header["name"], _bytes_field(header, "value", errors)) for header in headers] or None,
         None,
-        _timestamp_field(content, time),
+        _timestamp_field(content, timestamp_field),
     )
 
 
@@ -138,5 +148,5 @@ def _bytes_field(content: dict[str, Any], field: str, errors: str) -> bytes | No
     try:
         return value.encode(errors=errors)
     except UnicodeEncodeError:
-        wrong = "is not UTF-8, which --encoding changes, or holds half a surrogate pair"
-        raise LineUnreadable(f'its "{field}" {wrong}') from None
+        problem = "is not UTF-8, which --encoding changes, or holds half a surrogate pair"
+        raise LineUnreadable(f'its "{field}" {problem}') from None

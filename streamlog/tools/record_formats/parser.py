@@ -61,8 +61,8 @@ def quote_shortened(text: str) -> str:
 
 def quote_names(names: Collection[str]) -> str:
     """Quote the first few names for a message."""
-    more = ", …" if len(names) > LISTED_NAMES_MAX else ""
-    return ", ".join(map(quote_shortened, islice(names, LISTED_NAMES_MAX))) + more
+    ellipsis = ", …" if len(names) > LISTED_NAMES_MAX else ""
+    return ", ".join(map(quote_shortened, islice(names, LISTED_NAMES_MAX))) + ellipsis
 
 
 def value_parser(key: bytes | None) -> Parser:
@@ -76,8 +76,8 @@ def separator_parser(separator: bytes) -> Parser:
     """
 
     def parse(line: bytes) -> ParsedRecord:
-        head, found, rest = line.partition(separator)
-        return ParsedRecord(head, rest) if found else ParsedRecord(None, line)
+        key, matched_separator, value = line.partition(separator)
+        return ParsedRecord(key, value) if matched_separator else ParsedRecord(None, line)
 
     return parse
 
@@ -119,7 +119,9 @@ def template_parser(template: str) -> Parser:
     does not match.
     """
     pieces = _parse_checked_template(template)
-    fields = [piece for piece in pieces if isinstance(piece, TemplateField)]
+    fields = [
+        template_piece for template_piece in pieces if isinstance(template_piece, TemplateField)
+    ]
     pattern = re.compile(b"".join(map(_piece_pattern, pieces)), re.DOTALL)
 
     def parse(line: bytes) -> ParsedRecord:
@@ -149,31 +151,42 @@ def _parse_checked_template(template: str) -> list[TemplatePiece]:
     """Validate a template, and return its pieces without the final newline. Raises CommandFailed."""
     pieces = parse_template(_OPTION, template, TEMPLATE_LETTERS)
     if pieces and isinstance(pieces[-1], TemplateLiteral) and pieces[-1].text.endswith(b"\n"):
-        last = TemplateLiteral(pieces[-1].text[:-1].removesuffix(b"\r"))
-        pieces = [*pieces[:-1], *([last] if last.text else [])]
-    wrong = ""
-    for before, piece in zip([None, *pieces], pieces, strict=False):
-        if isinstance(piece, TemplateLiteral):
-            wrong = wrong or (
-                "each line is one record, so \\n may only be at the end" * (b"\n" in piece.text)
+        last_literal = TemplateLiteral(pieces[-1].text[:-1].removesuffix(b"\r"))
+        pieces = [*pieces[:-1], *([last_literal] if last_literal.text else [])]
+    problem = ""
+    for previous_piece, template_piece in zip([None, *pieces], pieces, strict=False):
+        if isinstance(template_piece, TemplateLiteral):
+            problem = problem or (
+                "each line is one record, so \\n may only be at the end"
+                * (b"\n" in template_piece.text)
             )
-        elif isinstance(before, TemplateField):
-            wrong = wrong or f"there must be a separator between {before} and {piece}"
-        elif piece.letter == "h" and not piece.argument:
-            wrong = wrong or "%h needs the header's name: %h{NAME}"
-        elif piece.letter in "kv" and piece.argument not in {None, *_BINARY_ENCODINGS}:
-            wrong = wrong or f"{piece} must use hex or base64"
-    named = [str(piece) for piece in pieces if isinstance(piece, TemplateField)]
-    letters = [name[:2] if name[1] in "kv" else name for name in named]
-    if not named:
-        wrong = (
-            wrong
+        elif isinstance(previous_piece, TemplateField):
+            problem = (
+                problem
+                or f"there must be a separator between {previous_piece} and {template_piece}"
+            )
+        elif template_piece.letter == "h" and not template_piece.argument:
+            problem = problem or "%h needs the header's name: %h{NAME}"
+        elif template_piece.letter in "kv" and template_piece.argument not in {
+            None,
+            *_BINARY_ENCODINGS,
+        }:
+            problem = problem or f"{template_piece} must use hex or base64"
+    placeholders = [
+        str(template_piece)
+        for template_piece in pieces
+        if isinstance(template_piece, TemplateField)
+    ]
+    letters = [name[:2] if name[1] in "kv" else name for name in placeholders]
+    if not placeholders:
+        problem = (
+            problem
             or "it has no field; give a format's name, such as json, or a template such as '%k=%v'"
         )
     if len(set(letters)) < len(letters):
-        wrong = wrong or "a field occurs twice"
-    if wrong:
-        raise CommandFailed(f"{_OPTION} {template!r}: {wrong}", EXIT_USAGE)
+        problem = problem or "a field occurs twice"
+    if problem:
+        raise CommandFailed(f"{_OPTION} {template!r}: {problem}", EXIT_USAGE)
     return pieces
 
 
@@ -182,16 +195,17 @@ def ends_with_raw_field(template: str) -> bool:
 
     A carriage return at the end of a line may then be part of that field.
     """
-    last = _parse_checked_template(template)[-1]
-    return isinstance(last, TemplateField) and (
-        last.letter == "h" or (last.letter in "kv" and last.argument not in _BINARY_ENCODINGS)
+    last_piece = _parse_checked_template(template)[-1]
+    return isinstance(last_piece, TemplateField) and (
+        last_piece.letter == "h"
+        or (last_piece.letter in "kv" and last_piece.argument not in _BINARY_ENCODINGS)
     )
 
 
-def _piece_pattern(piece: TemplatePiece) -> bytes:
-    if isinstance(piece, TemplateLiteral):
-        return re.escape(piece.text)
-    return _NUMBER if piece.letter in "pT" else b"(.*?)"
+def _piece_pattern(template_piece: TemplatePiece) -> bytes:
+    if isinstance(template_piece, TemplateLiteral):
+        return re.escape(template_piece.text)
+    return _NUMBER if template_piece.letter in "pT" else b"(.*?)"
 
 
 def _decode_field(text: bytes, field: TemplateField) -> bytes:

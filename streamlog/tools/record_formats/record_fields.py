@@ -49,9 +49,9 @@ def find_field_name(name: str, names: Collection[str]) -> str:
     """Find `name` in `names`, ignoring case if there is no exact match. Raises LineUnreadable."""
     if name in names:
         return name
-    similar = [each for each in names if each.casefold() == name.casefold()]
-    if len(similar) != 1:
+    matching_names = [candidate for candidate in names if candidate.casefold() == name.casefold()]
+    if len(matching_names) != 1:
         raise LineUnreadable(
             f"it has no field {name!r}; its fields are {quote_names(names) or 'none'}"
         )
-    return similar[0]
+    return matching_names[0]

@@ -74,9 +74,11 @@ def parse_template(option: str, template: str, letters: Mapping[str, str]) -> li
             text += "%"
             continue
         if letter not in letters or not letter:
-            known = ", ".join(f"%{each} {meaning}" for each, meaning in letters.items())
+            letters_help = ", ".join(
+                f"%{known_letter} {meaning}" for known_letter, meaning in letters.items()
+            )
             raise CommandFailed(
-                f"{option} {template!r}: %{letter} is unknown; known are {known}, %% percent",
+                f"{option} {template!r}: %{letter} is unknown; known are {letters_help}, %% percent",
                 EXIT_USAGE,
             )
         argument = None

@@ -57,7 +57,7 @@ class ConsumeRun(ABC):
         """Return whether the run has read all that it should, and can stop. Raises ClientError."""
 
     def _records_to_write(
-        self, _pair: TopicPartition, records: list[ConsumerRecord]
+        self, _partition: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
         """Filter a partition's polled records before they are output. By default, all are kept."""
         return records
@@ -67,21 +67,25 @@ class ConsumeRun(ABC):
 
         Raises BrokenPipeError if the output is closed, or ClientError.
         """
-        written = 0
-        while (count is None or written < count) and not await self._is_at_end():
-            most = RECORDS_AT_ONCE if count is None else min(count - written, RECORDS_AT_ONCE)
-            polled = await self._consumer.getmany(max_records=most, timeout_ms=POLL_MS)
-            if not polled and sink.is_closed():
+        written_count = 0
+        while (count is None or written_count < count) and not await self._is_at_end():
+            max_records = (
+                RECORDS_AT_ONCE if count is None else min(count - written_count, RECORDS_AT_ONCE)
+            )
+            records_by_partition = await self._consumer.getmany(
+                max_records=max_records, timeout_ms=POLL_MS
+            )
+            if not records_by_partition and sink.is_closed():
                 raise BrokenPipeError
             self._are_polled_records_written = False
-            for pair, handed_out in polled.items():
-                records = self._records_to_write(pair, handed_out)
+            for partition, polled_records in records_by_partition.items():
+                records = self._records_to_write(partition, polled_records)
                 await sink.prepare(records)
                 sink.write(records)
-                written += len(records)
+                written_count += len(records)
             sink.flush()
             self._are_polled_records_written = True
-        return written
+        return written_count
 
 
 class RangeConsumeRun(ConsumeRun):
@@ -107,9 +111,9 @@ class RangeConsumeRun(ConsumeRun):
         """When the last check for new partitions happened."""
 
     async def assign_range(
-        self, wanted: PositionRange, new_consumer: Callable[[], Consumer]
+        self, position_range: PositionRange, new_consumer: Callable[[], Consumer]
     ) -> None:
-        """Assign the partitions, and seek to the start of the `wanted` range.
+        """Assign the partitions, and seek to the start of `position_range`.
 
         If a position counts records back from the end, a second consumer from `new_consumer` finds it.
         Raises CommandFailed if a partition or offset does not exist, or ClientError.
@@ -117,28 +121,31 @@ class RangeConsumeRun(ConsumeRun):
         bounds = await fetch_partition_bounds(
             self._admin, await selected_partitions(self._admin, self._partition_selections)
         )
-        check_offset_in_range(wanted.start, bounds)
+        check_offset_in_range(position_range.start, bounds)
 
         async def offsets(place: PositionSpec) -> dict[TopicPartition, int]:
-            found = await resolve_position_to_offsets(self._admin, new_consumer, place, bounds)
+            offsets_by_partition = await resolve_position_to_offsets(
+                self._admin, new_consumer, place, bounds
+            )
             return {
-                TopicPartition(*pair): clamp_offset(at, bounds[pair]) for pair, at in found.items()
+                TopicPartition(*partition): clamp_offset(offset, bounds[partition])
+                for partition, offset in offsets_by_partition.items()
             }
 
-        starts = await offsets(wanted.start)
-        if wanted.until is not None:
-            self._bounded_read = BoundedReading(self._consumer, await offsets(wanted.until))
-        self._consumer.assign(list(starts))
-        for pair, offset in starts.items():
-            await self._consumer.seek(pair, offset)
+        start_offsets = await offsets(position_range.start)
+        if position_range.until is not None:
+            self._bounded_read = BoundedReading(self._consumer, await offsets(position_range.until))
+        self._consumer.assign(list(start_offsets))
+        for partition, offset in start_offsets.items():
+            await self._consumer.seek(partition, offset)
 
     def _records_to_write(
-        self, pair: TopicPartition, records: list[ConsumerRecord]
+        self, partition: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
         return (
             records
             if self._bounded_read is None
-            else self._bounded_read.records_before_end(pair, records)
+            else self._bounded_read.records_before_end(partition, records)
         )
 
     async def _is_at_end(self) -> bool:
@@ -154,10 +161,10 @@ class RangeConsumeRun(ConsumeRun):
         """Read partitions that were added, from their beginning. Raises ClientError."""
         try:
             # The consumer itself could take up to a minute to notice them.
-            pairs = await selected_partitions(self._admin, self._partition_selections)
+            partitions = await selected_partitions(self._admin, self._partition_selections)
         except ClientError as error:
             if not error.retriable:
                 raise
             return  # The next check tries again.
-        if len(pairs) > len(self._consumer.assignment):
-            self._consumer.assign(pairs, start="earliest")
+        if len(partitions) > len(self._consumer.assignment):
+            self._consumer.assign(partitions, start="earliest")

@@ -83,17 +83,21 @@ class LineDeliveryTracker:
         self._batch_error = error
         index = error.metadata["record_index"]
         is_culprit = index == str(self._index_in_failed_batch)
-        which = "this record" if is_culprit else "another record of its batch"
-        message = error.message.replace(f"the record at index {index} of the batch", which)
+        record_phrase = "this record" if is_culprit else "another record of its batch"
+        message = error.message.replace(f"the record at index {index} of the batch", record_phrase)
         if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
-            message = f"{which} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS_HINT}"
+            message = (
+                f"{record_phrase} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS_HINT}"
+            )
         if error.reason == Reason.SCHEMA_VIOLATION.name and "schema_id" not in error.metadata:
             subject = error.metadata["subject"]  # Encoded input would have had a schema id.
             message += f", or add --{subject.rpartition('-')[2]}-subject {subject}"
-        own = RecordRejected(message, reason=error.reason, code=error.code, metadata=error.metadata)
+        line_error = RecordRejected(
+            message, reason=error.reason, code=error.code, metadata=error.metadata
+        )
         if is_culprit and (self.first_invalid_line is None or line < self.first_invalid_line[0]):
-            self.first_invalid_line = line, own
-        return own
+            self.first_invalid_line = line, line_error
+        return line_error
 
     def stop_reading_input(self) -> None:
         """Stop reading input, because further records would be lost or are not wanted."""

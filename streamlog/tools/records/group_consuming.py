@@ -57,9 +57,9 @@ class GroupConsumeRun(ConsumeRun):
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 await self._consumer.commit()
         except (ClientError, TimeoutError) as error:
-            why = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
+            reason = f"not within {COMMIT_TIMEOUT_S:.0f} s" if not str(error) else str(error)
             self._notify_user(
-                f"the last records were not committed, and will be printed again: {why}"
+                f"the last records were not committed, and will be printed again: {reason}"
             )
 
     async def _is_at_end(self) -> bool:
@@ -75,21 +75,29 @@ class GroupConsumeRun(ConsumeRun):
         if member.phase != "stable" or not member.assigned:
             if self._idle_since_s is None:
                 self._idle_since_s = now_s
-            is_over = member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
-            if is_over:
+            should_stop = (
+                member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
+            )
+            if should_stop:
                 self._notify_user(NOTHING_ASSIGNED_NOTE)
-            return is_over
+            return should_stop
         self._idle_since_s = None
-        new = [pair for pair in member.assigned if pair not in self._end_offsets]
-        if new:
-            self._end_offsets |= await self._consumer.end_offsets(new)
-        behind = [p for p in member.assigned if await self._position(p) < self._end_offsets[p]]
-        await self._transaction_watch.warn_if_blocked(behind)
-        return not behind
+        new_partitions = [
+            partition for partition in member.assigned if partition not in self._end_offsets
+        ]
+        if new_partitions:
+            self._end_offsets |= await self._consumer.end_offsets(new_partitions)
+        lagging_partitions = [
+            partition
+            for partition in member.assigned
+            if await self._position(partition) < self._end_offsets[partition]
+        ]
+        await self._transaction_watch.warn_if_blocked(lagging_partitions)
+        return not lagging_partitions
 
-    async def _position(self, pair: TopicPartition) -> int:
+    async def _position(self, partition: TopicPartition) -> int:
         """Return the member's position, or -1 if the partition has been revoked."""
         try:
-            return await self._consumer.position(pair)
+            return await self._consumer.position(partition)
         except ValueError:
             return -1

@@ -116,38 +116,42 @@ class ProduceRun:
         gc.freeze()
         gc.set_threshold(50_000, 20, 100)
         # Without a handler, KeyboardInterrupt could be raised anywhere, even inside the producer.
-        for number in (signal.SIGINT, signal.SIGTERM):
-            asyncio.get_running_loop().add_signal_handler(number, self._on_signal, number)
-        why = ""
-        closed_pipe = False
+        for signal_number in (signal.SIGINT, signal.SIGTERM):
+            asyncio.get_running_loop().add_signal_handler(
+                signal_number, self._on_signal, signal_number
+            )
+        error_prefix = ""
+        is_pipe_closed = False
         try:
             await self._send_input(source)
         except LineUnreadable as error:
-            why = f"{self._input_splitter.place(self._last_line_number + 1)} is not a valid record: {error}; "
+            error_prefix = f"{self._input_splitter.place(self._last_line_number + 1)} is not a valid record: {error}; "
         except BrokenPipeError:
-            self._interrupted = closed_pipe = True
+            self._interrupted = is_pipe_closed = True
         await self._wait_for_acknowledgements()
         if self._interrupted:
-            code = EXIT_CLOSED_PIPE if closed_pipe else self._exit_code
-            raise ProduceInterrupted(f"interrupted: {self.describe_outcome()}", code)
+            exit_code = EXIT_CLOSED_PIPE if is_pipe_closed else self._exit_code
+            raise ProduceInterrupted(f"interrupted: {self.describe_outcome()}", exit_code)
         self._reporter.finish(self._progress.size_bytes, self._progress.seconds)
-        if self._last_line_number < self._from_line - 1 and not why:
-            lines = format_count(self._last_line_number, self._input_splitter.unit)
-            why = f"--from-{self._start_option_unit} {self._from_line}: the input has {lines}; "
-        if why or self._delivery_tracker.failed_count:
-            raise CommandFailed(why + self.describe_outcome())
+        if self._last_line_number < self._from_line - 1 and not error_prefix:
+            line_count_text = format_count(self._last_line_number, self._input_splitter.unit)
+            error_prefix = f"--from-{self._start_option_unit} {self._from_line}: the input has {line_count_text}; "
+        if error_prefix or self._delivery_tracker.failed_count:
+            raise CommandFailed(error_prefix + self.describe_outcome())
 
     async def _send_input(self, source: AsyncIterator[list[bytes]]) -> None:
         """Send lines until the input ends, or until a signal or a failed delivery stops the reading."""
         loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(None) as reading:
-                self._delivery_tracker.stop_input = lambda: reading.reschedule(loop.time())
+            async with asyncio.timeout(None) as read_timeout:
+                self._delivery_tracker.stop_input = lambda: read_timeout.reschedule(loop.time())
                 async for lines in source:
                     self._check_start_option_fits_input()
-                    passed = min(max(0, self._from_line - 1 - self._last_line_number), len(lines))
-                    self._last_line_number += passed
-                    await self._send_paced(lines[passed:] if passed else lines)
+                    skipped_count = min(
+                        max(0, self._from_line - 1 - self._last_line_number), len(lines)
+                    )
+                    self._last_line_number += skipped_count
+                    await self._send_paced(lines[skipped_count:] if skipped_count else lines)
                     self._reporter.check()
                 self._is_input_finished = True
         except TimeoutError:
@@ -180,24 +184,25 @@ class ProduceRun:
             asyncio.ensure_future(self._producer.flush()),
             asyncio.ensure_future(self._stop_waiting.wait()),
         ]
-        done = False
-        notified = False
-        while not done:
-            done = bool(
+        is_done = False
+        was_notified = False
+        while not is_done:
+            is_done = bool(
                 (
                     await asyncio.wait(
                         waits, timeout=WAITING_NOTE_AFTER_S, return_when=asyncio.FIRST_COMPLETED
                     )
                 )[0]
             )
-            if self._interrupted and not done and not notified:
+            if self._interrupted and not is_done and not was_notified:
                 self._reporter.waiting()
-                notified = True
+                was_notified = True
         if not waits[0].done():
             waits[0].cancel()
-            sent = format_count(self._progress.records, "record")
+            sent_count_text = format_count(self._progress.records, "record")
             raise ProduceInterrupted(
-                f"gave up after sending {sent}; the last ones may not be stored", self._exit_code
+                f"gave up after sending {sent_count_text}; the last ones may not be stored",
+                self._exit_code,
             )
         waits[1].cancel()
         waits[0].result()
@@ -207,60 +212,67 @@ class ProduceRun:
 
         Call this only after the producer has been flushed.
         """
-        sent = self._delivery_tracker
-        records = self._progress.records - sent.failed_count
-        text = f"{format_count(records, 'record')} {'is' if records == 1 else 'are'} stored"
-        if sent.failed_count:
+        tracker = self._delivery_tracker
+        stored_count = self._progress.records - tracker.failed_count
+        text = (
+            f"{format_count(stored_count, 'record')} {'is' if stored_count == 1 else 'are'} stored"
+        )
+        if tracker.failed_count:
             text = f"{self._describe_failures()}; {text}"
         next_line = (
             self._last_line_number + 1
-            if sent.has_only_record_rejections
-            else sent.first_failed_line
+            if tracker.has_only_record_rejections
+            else tracker.first_failed_line
         )
         if next_line <= self._from_line or (
-            self._is_input_finished and sent.has_only_record_rejections
+            self._is_input_finished and tracker.has_only_record_rejections
         ):
             return text
         text += f"; resume with --from-{self._input_splitter.unit} {next_line}"
-        blanks = sum(number >= next_line for number in self._blank_line_numbers)
-        again = (
+        blank_count = sum(number >= next_line for number in self._blank_line_numbers)
+        duplicate_count = (
             0
-            if sent.has_only_record_rejections
-            else self._last_line_number + 1 - next_line - blanks - sent.failed_count
+            if tracker.has_only_record_rejections
+            else self._last_line_number + 1 - next_line - blank_count - tracker.failed_count
         )
-        return text + (f", which stores {again} of them again" if again > 0 else "")
+        return text + (
+            f", which stores {duplicate_count} of them again" if duplicate_count > 0 else ""
+        )
 
     def _describe_failures(self) -> str:
         """Describe how many records failed, and name the line that the user should look at."""
-        sent = self._delivery_tracker
+        tracker = self._delivery_tracker
         unit = self._input_splitter.unit
-        assert sent.first_error is not None
-        text = f"{format_count(sent.failed_count, 'record')} not acknowledged"
-        if sent.first_invalid_line is not None and "record_index" in sent.first_error.metadata:
-            line, error = sent.first_invalid_line
+        assert tracker.first_error is not None
+        text = f"{format_count(tracker.failed_count, 'record')} not acknowledged"
+        if (
+            tracker.first_invalid_line is not None
+            and "record_index" in tracker.first_error.metadata
+        ):
+            line, error = tracker.first_invalid_line
             text += f"; {unit} {line}: {error}"
-            if sent.failed_count > 1:
+            if tracker.failed_count > 1:
                 text += (
                     f"; the other records of its batch were refused with it, from {unit}"
-                    f" {sent.first_failed_line} on"
+                    f" {tracker.first_failed_line} on"
                 )
             return text
-        perhaps = ", but perhaps stored" if sent.first_error.indefinite else ""
-        return f"{text}{perhaps}; the first, of {unit} {sent.first_failed_line}: {sent.first_error}"
+        uncertainty_note = ", but perhaps stored" if tracker.first_error.indefinite else ""
+        return f"{text}{uncertainty_note}; the first, of {unit} {tracker.first_failed_line}: {tracker.first_error}"
 
     async def _send_paced(self, lines: list[bytes]) -> None:
         """Send the lines as records, waiting for the rate limit and for room in the producer's buffer.
 
         If this raises LineUnreadable, `_last_line_number` is the line before the bad one.
         """
-        sent = 0
-        while sent < len(lines):
-            upto = len(lines)
+        sent_count = 0
+        while sent_count < len(lines):
+            end_index = len(lines)
             if self._pacer is not None:
                 await self._pacer.wait_for_turn()
-                upto = sent + 1
-            sent += self._send_until_buffer_full(islice(lines, sent, upto))
-            if sent < upto:
+                end_index = sent_count + 1
+            sent_count += self._send_until_buffer_full(islice(lines, sent_count, end_index))
+            if sent_count < end_index:
                 await self._producer.room()
 
     def _send_until_buffer_full(self, lines: Iterator[bytes]) -> int:
@@ -270,10 +282,10 @@ class ProduceRun:
         """
         send = self._writer.send_nowait
         parse = self._parse
-        delivery = self._delivery_tracker.callback_for_line
-        first = self._last_line_number + 1
-        number = self._last_line_number
-        blank = 0
+        callback_for_line = self._delivery_tracker.callback_for_line
+        first_line_number = self._last_line_number + 1
+        line_number = self._last_line_number
+        blank_count = 0
         size_bytes = 0
         try:
             for line in lines:
@@ -284,41 +296,41 @@ class ProduceRun:
                         raise
                     record = None  # Skip a blank line that cannot be parsed.
                 if record is None:
-                    number += 1
-                    blank += 1
-                    self._blank_line_numbers.append(number)
+                    line_number += 1
+                    blank_count += 1
+                    self._blank_line_numbers.append(line_number)
                     continue
                 key, value, headers, partition, timestamp_ms = record
                 if key is None and self._separator is not None:
-                    self._warn_of_missing_key(line, number + 1)
+                    self._warn_of_missing_key(line, line_number + 1)
                 send(
                     value,
                     key,
                     timestamp_ms=timestamp_ms,
                     headers=headers,
                     partition=partition,
-                    on_delivery=delivery(number + 1),
+                    on_delivery=callback_for_line(line_number + 1),
                 )
-                number += 1
+                line_number += 1
                 size_bytes += len(line)
         except NotReady:
             pass  # The caller sends this line again.
         except (ValueError, RecordRejected) as error:
             raise LineUnreadable(str(error)) from None
         finally:
-            self._last_line_number = number
-            self._progress.records += number + 1 - first - blank
+            self._last_line_number = line_number
+            self._progress.records += line_number + 1 - first_line_number - blank_count
             self._progress.size_bytes += size_bytes
-        return number + 1 - first
+        return line_number + 1 - first_line_number
 
-    def _warn_of_missing_key(self, line: bytes, number: int) -> None:
+    def _warn_of_missing_key(self, line: bytes, line_number: int) -> None:
         """Print a note for the first line that has no key separator, and none for later ones."""
         assert self._separator is not None
         if self._separator in line:
             return  # The line has a separator, and its key is null.
-        shown = repr(os.fsdecode(self._separator))[1:-1]
+        separator_text = repr(os.fsdecode(self._separator))[1:-1]
         self._separator = None
         self._notify_user(
-            f"line {number} has no '{shown}', so its record has no key; -f "
-            f"'%k{shown}%v\\n' stops at such lines"
+            f"line {line_number} has no '{separator_text}', so its record has no key; -f "
+            f"'%k{separator_text}%v\\n' stops at such lines"
         )

@@ -13,20 +13,25 @@ if TYPE_CHECKING:
 
 
 async def selected_partitions(
-    admin: Admin, choices: Iterable[PartitionSelection]
+    admin: Admin, selections: Iterable[PartitionSelection]
 ) -> list[tuple[str, int]]:
     """Return the selected partitions, with the topics in the given order.
 
     Raises CommandFailed if a partition does not exist, or ClientError.
     """
-    pairs: list[tuple[str, int]] = []
-    for choice in choices:
-        described = await admin.describe_topic(choice.topic)
-        there = {partition.partition: None for partition in described.partitions}
-        for number in choice.numbers or ():
-            if number not in there:
+    partitions: list[tuple[str, int]] = []
+    for selection in selections:
+        topic_description = await admin.describe_topic(selection.topic)
+        existing_partitions = {
+            partition.partition: None for partition in topic_description.partitions
+        }
+        for number in selection.numbers or ():
+            if number not in existing_partitions:
                 raise CommandFailed(
-                    f"{choice.topic} has partitions 0 to {len(there) - 1}, not {number}", EXIT_USAGE
+                    f"{selection.topic} has partitions 0 to {len(existing_partitions) - 1}, not {number}",
+                    EXIT_USAGE,
                 )
-        pairs += [(choice.topic, number) for number in choice.numbers or there]
-    return pairs
+        partitions += [
+            (selection.topic, number) for number in selection.numbers or existing_partitions
+        ]
+    return partitions

@@ -71,8 +71,10 @@ async def plan_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBu
 
     Raises CommandFailed if any of them is impossible.
     """
-    queues = {each.name: each for each in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
-    exchanges = {each.name: each for each in await admin.list_exchanges(vhost=DEFAULT_VHOST)}
+    queues = {queue.name: queue for queue in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
+    exchanges = {
+        exchange.name: exchange for exchange in await admin.list_exchanges(vhost=DEFAULT_VHOST)
+    }
     changes = await _rule_changes(admin, config)
     problems = list[str]()
     for name, arguments in config.queues.items():
@@ -82,7 +84,8 @@ async def plan_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBu
             changes.append(ServiceBusChange("create", kind, name, arguments))
         elif not is_dead_letter_queue(name):  # Dead letters outlive a queue that is recreated.
             problems += [
-                f"{kind} {name!r}: {e}" for e in _queue_differences(queues[name], arguments)
+                f"{kind} {name!r}: {difference}"
+                for difference in _queue_differences(queues[name], arguments)
             ]
     problems += [_UNCHANGEABLE_ADVICE] * bool(problems)
     for name in sorted(config.queues.keys() & exchanges.keys() - queues.keys()):
@@ -90,9 +93,9 @@ async def plan_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBu
     for name in config.topics:
         if name in queues:
             problems.append(f"topic {name!r}: the cluster has a queue of that name")
-        elif (found := exchanges.get(name)) is None:
+        elif (exchange := exchanges.get(name)) is None:
             changes.append(ServiceBusChange("create", "topic", name, {}))
-        elif found.type != "fanout" or found.internal or found.auto_delete:
+        elif exchange.type != "fanout" or exchange.internal or exchange.auto_delete:
             problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
     if problems := problems or await _missing_permissions(admin, changes):
         raise CommandFailed(refusal_text(problems))
@@ -121,42 +124,51 @@ async def _apply_change(admin: Admin, change: ServiceBusChange) -> None:
 
 
 async def _rule_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBusChange]:
-    existing = {
-        (each.destination, each.key, serialize_arguments(dict(each.arguments)))
-        for each in await admin.list_bindings(vhost=DEFAULT_VHOST, kind="queue")
-        if each.destination in config.rules
-        and each.source == topic_of_subscription(each.destination)
+    existing_rules = {
+        (binding.destination, binding.key, serialize_arguments(dict(binding.arguments)))
+        for binding in await admin.list_bindings(vhost=DEFAULT_VHOST, kind="queue")
+        if binding.destination in config.rules
+        and binding.source == topic_of_subscription(binding.destination)
     }
-    wanted = {
+    configured_rules = {
         (queue, name, serialize_arguments(arguments))
         for queue, rules in config.rules.items()
         for name, arguments in rules.items()
     }
     return [
-        ServiceBusChange(verb, "rule", queue, json.loads(text), name)
-        for verb, rules in (("create", wanted - existing), ("remove", existing - wanted))
-        for queue, name, text in sorted(rules)
+        ServiceBusChange(verb, "rule", queue, json.loads(arguments_json), name)
+        for verb, rules in (
+            ("create", configured_rules - existing_rules),
+            ("remove", existing_rules - configured_rules),
+        )
+        for queue, name, arguments_json in sorted(rules)
     ]
 
 
 async def _missing_permissions(admin: Admin, changes: list[ServiceBusChange]) -> list[str]:
     """Return a sentence for each ACL that the user lacks, if the user may read the ACLs."""
-    if not (me := await admin.who_am_i()).principal.startswith(USER_PREFIX):
+    if not (identity := await admin.who_am_i()).principal.startswith(USER_PREFIX):
         return []
     try:
         policy = AccessPolicy(await admin.describe_access())
     except PermissionDenied:
         return []
-    principals = policy.principals_of(me.principal.removeprefix(USER_PREFIX), me.roles)
-    missing = []
-    for use, name in dict.fromkeys(use for each in changes for use in _required_actions(each)):
-        right = MESSAGING_PERMISSIONS[use]
-        is_queue = use.endswith("queue")
+    principals = policy.principals_of(identity.principal.removeprefix(USER_PREFIX), identity.roles)
+    missing_acls = []
+    for action, name in dict.fromkeys(
+        action for change in changes for action in _required_actions(change)
+    ):
+        permission = MESSAGING_PERMISSIONS[action]
+        is_queue = action.endswith("queue")
         resource = (stored_name if is_queue else exchange_resource)(DEFAULT_VHOST, name)
-        if not policy.decide(principals, right.operation, right.resource_type, resource).allowed:
-            on = f"--servicebus-{'queue' if is_queue else 'topic'} {name!r}"
-            missing.append(f"you need an ACL with --operation {right.operation.name.lower()} {on}")
-    return missing
+        if not policy.decide(
+            principals, permission.operation, permission.resource_type, resource
+        ).allowed:
+            resource_option = f"--servicebus-{'queue' if is_queue else 'topic'} {name!r}"
+            missing_acls.append(
+                f"you need an ACL with --operation {permission.operation.name.lower()} {resource_option}"
+            )
+    return missing_acls
 
 
 def _required_actions(change: ServiceBusChange) -> list[tuple[str, str]]:
@@ -181,10 +193,12 @@ def _queue_differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> I
     if queue.auto_delete or queue.exclusive_to:
         yield "it exists as a temporary queue"
     options = {"arguments": arguments}
-    for name, existing, wanted in find_mismatches("queue", declaration_options_of(queue), options):
-        old = _property_text(name, existing)
-        new = _property_text(name, wanted)
-        yield f"{_PROPERTY_BY_ARGUMENT.get(name, name)} is {old} in the cluster, but {new} in the file"
+    for name, existing_value, configured_value in find_mismatches(
+        "queue", declaration_options_of(queue), options
+    ):
+        existing_text = _property_text(name, existing_value)
+        configured_text = _property_text(name, configured_value)
+        yield f"{_PROPERTY_BY_ARGUMENT.get(name, name)} is {existing_text} in the cluster, but {configured_text} in the file"
 
 
 def _property_text(name: str, value: Any) -> str:

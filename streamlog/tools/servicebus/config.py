@@ -79,9 +79,9 @@ def parse_config(document: object, *, ignore_unsupported: bool = False) -> Servi
 
 def refusal_text(problems: list[str]) -> str:
     """Return the message that lists why a file cannot be applied."""
-    lines = [printable(each) for each in problems[:PROBLEMS_SHOWN_MAX]]
-    if more := len(problems) - len(lines):
-        lines.append(f"and {more:,} more")
+    lines = [printable(problem) for problem in problems[:PROBLEMS_SHOWN_MAX]]
+    if omitted_count := len(problems) - len(lines):
+        lines.append(f"and {omitted_count:,} more")
     return "\n  ".join(["the file cannot be applied, so nothing was changed:", *lines])
 
 
@@ -94,31 +94,37 @@ class _ConfigReader:
 
     def read(self, document: object) -> None:
         file = ConfigSection("the file", document, ["UserConfig"], self.problems)
-        spaces = file.section("UserConfig", ["Namespaces", "Logging"]).get("Namespaces", list, [])
-        if len(spaces) != 1:
+        namespaces = file.section("UserConfig", ["Namespaces", "Logging"]).get(
+            "Namespaces", list, []
+        )
+        if len(namespaces) != 1:
             file.add_problem(
-                f"UserConfig.Namespaces must list one namespace, but lists {len(spaces)}"
+                f"UserConfig.Namespaces must list one namespace, but lists {len(namespaces)}"
             )
             return
-        space = ConfigSection(
-            "the namespace", spaces[0], ["Name", "Queues", "Topics"], self.problems
+        namespace = ConfigSection(
+            "the namespace", namespaces[0], ["Name", "Queues", "Topics"], self.problems
         )
-        for name, queue in self._named_items(space, "queue"):
+        for name, queue in self._named_items(namespace, "queue"):
             self._read_queue(name.lower(), queue, TTL_MS_MAX)
-        for name, topic in self._named_items(space, "topic", "Subscriptions"):
+        for name, topic in self._named_items(namespace, "topic", "Subscriptions"):
             if name.lower() in self.config.queues:
                 topic.add_problem("a queue has the same name")
             self.config.topics.append(name.lower())
             ttl_ms = self._read_properties(topic, _TOPIC_PROPERTIES).duration_ms(
                 _TTL_PROPERTY, TTL_MS_MAX
             )
-            for inner, subscription in self._named_items(topic, "subscription", "Rules"):
+            for subscription_name, subscription in self._named_items(
+                topic, "subscription", "Rules"
+            ):
                 self._read_queue(
-                    path := entities.subscription_queue_name(name, inner), subscription, ttl_ms
+                    path := entities.subscription_queue_name(name, subscription_name),
+                    subscription,
+                    ttl_ms,
                 )
                 rules = {
-                    key: self._read_rule(each)
-                    for key, each in self._named_items(subscription, "rule")
+                    rule_name: self._read_rule(rule)
+                    for rule_name, rule in self._named_items(subscription, "rule")
                 }
                 if len(rules) > entities.RULES_MAX:
                     subscription.add_problem(f"it has more than {entities.RULES_MAX:,} rules")
@@ -131,18 +137,18 @@ class _ConfigReader:
 
         An invalid or repeated name is recorded as a problem.
         """
-        within = "" if kind in ("queue", "topic") else f" of {parent.label}"
-        seen = set()
+        parent_suffix = "" if kind in ("queue", "topic") else f" of {parent.label}"
+        seen_names = set()
         for number, raw_item in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
             name = ConfigSection("", raw_item, ["Name"], []).get("Name", str, "")
-            label = f"{kind} {name or number!r:.80}{within}"
-            item = ConfigSection(label, raw_item, ["Name", "Properties", *keys], self.problems)
-            if why := _name_problem(kind, name):
-                item.add_problem(why)
-            elif name.lower() in seen:
-                item.add_problem("it is listed twice, and names ignore case")
-            seen.add(name.lower())
-            yield name, item
+            label = f"{kind} {name or number!r:.80}{parent_suffix}"
+            section = ConfigSection(label, raw_item, ["Name", "Properties", *keys], self.problems)
+            if problem := _name_problem(kind, name):
+                section.add_problem(problem)
+            elif name.lower() in seen_names:
+                section.add_problem("it is listed twice, and names ignore case")
+            seen_names.add(name.lower())
+            yield name, section
 
     def _read_properties(self, entity: ConfigSection, keys: tuple[str, ...]) -> ConfigSection:
         properties = entity.section("Properties", keys)
@@ -191,9 +197,11 @@ class _ConfigReader:
             "sql": properties.section("SqlFilter", ["SqlExpression"]).get("SqlExpression", str),
             "correlation": _read_correlation_filter(properties),
         }
-        present = [name for name, each in filters.items() if each]
-        kind = properties.get("FilterType", str, "".join(present)).lower().removesuffix("filter")
-        if present != [kind]:
+        filter_kinds = [name for name, rule_filter in filters.items() if rule_filter]
+        kind = (
+            properties.get("FilterType", str, "".join(filter_kinds)).lower().removesuffix("filter")
+        )
+        if filter_kinds != [kind]:
             rule.add_problem(
                 'it needs either the FilterType "Sql" and a SqlFilter with a SqlExpression, or the'
                 ' FilterType "Correlation" and a CorrelationFilter with at least one property'
@@ -225,7 +233,7 @@ def _name_problem(kind: str, name: str) -> str:
     if kind == "rule":
         return "" if name.isprintable() else "its name has an invisible character"
     parts = name.split("/") if is_path else [name]
-    if not all(re.fullmatch(r"[A-Za-z0-9._~-]+", each) for each in parts):
+    if not all(re.fullmatch(r"[A-Za-z0-9._~-]+", part) for part in parts):
         return (
             "its name may have only ASCII letters, digits, . _ ~ -" + " and inner slashes" * is_path
         )

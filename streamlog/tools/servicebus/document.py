@@ -49,27 +49,27 @@ def parse_lenient_json(content: bytes) -> Any:
     """Parse JSON that may have comments and trailing commas. Raises UnusableFile."""
     text = decode_text(content)
     for pattern in (_COMMENT, _TRAILING_COMMA):  # Spaces keep the positions of errors right.
-        text = pattern.sub(lambda found: found[1] or re.sub(".", " ", found[0]), text)
+        text = pattern.sub(lambda match: match[1] or re.sub(".", " ", match[0]), text)
     if not text.strip():
         raise UnusableFile("is empty")
     try:
         return json.loads(text, object_pairs_hook=_dict_without_duplicates)
     except json.JSONDecodeError as error:
-        where = f"line {error.lineno}, column {error.colno}"
-        raise UnusableFile(f"is not valid JSON at {where}: {error.msg}") from None
+        error_location = f"line {error.lineno}, column {error.colno}"
+        raise UnusableFile(f"is not valid JSON at {error_location}: {error.msg}") from None
     except UnusableFile:
         raise
     except (ValueError, RecursionError):
         raise UnusableFile("has a value that is too long or too deep") from None
 
 
-def _dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    seen = set()
-    for key, _ in pairs:
-        if key.lower() in seen:
+def _dict_without_duplicates(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    seen_keys = set()
+    for key, _ in members:
+        if key.lower() in seen_keys:
             raise UnusableFile(f"has the key {key!r} twice in one object")
-        seen.add(key.lower())
-    return dict(pairs)
+        seen_keys.add(key.lower())
+    return dict(members)
 
 
 class ConfigSection:
@@ -84,30 +84,34 @@ class ConfigSection:
         self.label = label
         self._problems = problems
         self._values = dict[str, Any]()
-        known = {key.lower(): key for key in keys}
+        keys_by_lowercase = {key.lower(): key for key in keys}
         if not isinstance(raw_value, dict):
             self.add_problem(f"it is {json.dumps(raw_value):.60}, but must be an object")
             return
         for key, value in raw_value.items():
-            if key.lower() in known:
-                self._values[known[key.lower()]] = value
+            if key.lower() in keys_by_lowercase:
+                self._values[keys_by_lowercase[key.lower()]] = value
             elif not key.startswith(("$", "_", "//")):  # These name schemas or hold comments.
-                near = similar_names(key, list(known.values()))
-                advice = f"did you mean {near[0]}?" if near else f"use {', '.join(known.values())}"
+                suggestions = similar_names(key, list(keys_by_lowercase.values()))
+                advice = (
+                    f"did you mean {suggestions[0]}?"
+                    if suggestions
+                    else f"use {', '.join(keys_by_lowercase.values())}"
+                )
                 self.add_problem(f"{key!r} is not known here; {advice}")
 
-    def add_problem(self, why: str) -> None:
+    def add_problem(self, problem: str) -> None:
         """Record why this part of the configuration file is invalid."""
-        self._problems.append(f"{self.label}: {why}")
+        self._problems.append(f"{self.label}: {problem}")
 
     def get(self, key: str, kind: type, default: Any = None) -> Any:
         """Return the field `key` as the type `kind`, or `default` if it is absent, null or ""."""
         if (value := self._values.get(key)) in (None, ""):
             return default
         if kind in (bool, int) and (
-            found := re.fullmatch(r"(true|false|0|[1-9][0-9]{0,17})(\.0+)?", str(value).lower())
+            match := re.fullmatch(r"(true|false|0|[1-9][0-9]{0,17})(\.0+)?", str(value).lower())
         ):
-            value = json.loads(found[1])
+            value = json.loads(match[1])
         if type(value) is kind:
             return value
         self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {_TYPE_NAMES[kind]}")
@@ -125,10 +129,10 @@ class ConfigSection:
         if (value := self._values.get(key)) in (None, ""):
             return default
         for pattern in _DURATION_PATTERNS:
-            if found := pattern.fullmatch(str(value).strip()):
-                parts = zip(found.groups("0"), _UNITS_MS, strict=True)
-                if total := round(sum(float(count) * unit for count, unit in parts)):
-                    return total
-        allowed = 'a positive duration such as "PT30S", "PT5M" or "P14D"'
-        self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {allowed}")
+            if match := pattern.fullmatch(str(value).strip()):
+                parts = zip(match.groups("0"), _UNITS_MS, strict=True)
+                if total_ms := round(sum(float(count) * unit for count, unit in parts)):
+                    return total_ms
+        expected_format = 'a positive duration such as "PT30S", "PT5M" or "P14D"'
+        self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {expected_format}")
         return default

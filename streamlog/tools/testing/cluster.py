@@ -197,12 +197,14 @@ class ClusterPool:
         self._started_count += 1
         directory = self._directory / f"cluster-{self._started_count}"
         directory.mkdir()
-        first = self._reserve_ports()
-        ports = {name: port for port, name in enumerate(MESSAGING_PORTS, first + BASE_PORT_COUNT)}
+        first_port = self._reserve_ports()
+        ports = {
+            name: port for port, name in enumerate(MESSAGING_PORTS, first_port + BASE_PORT_COUNT)
+        }
         node = LocalCluster(
             directory,
             1,
-            [first],
+            [first_port],
             kafka=True,
             protocols=[api.name for api in APIS],
             first_ports=ports,
@@ -256,11 +258,11 @@ class ClusterPool:
         binding its last port.
         """
         while True:
-            free = free_ports(2 * PORTS_PER_NODE - 1)
-            first = next(port for port in free if port % PORTS_PER_NODE == 0)
+            candidate_ports = free_ports(2 * PORTS_PER_NODE - 1)
+            first_port = next(port for port in candidate_ports if port % PORTS_PER_NODE == 0)
             reservation = socket.socket()
             try:
-                reservation.bind((HOST, first + PORTS_PER_NODE - 1))
+                reservation.bind((HOST, first_port + PORTS_PER_NODE - 1))
                 reservation.listen()
             except OSError:
                 reservation.close()
@@ -268,7 +270,7 @@ class ClusterPool:
             self._port_reservations.append(reservation)
             if len(self._port_reservations) > RESERVATIONS_MAX:
                 self._port_reservations.popleft().close()
-            return first
+            return first_port
 
 
 def _has_used_messaging(admin: Admin) -> bool:
@@ -276,8 +278,8 @@ def _has_used_messaging(admin: Admin) -> bool:
 
 
 def _delete_data(admin: Admin) -> None:
-    for each in admin.list_messaging_queues() if _has_used_messaging(admin) else ():
-        admin.delete_messaging_queue(each.name, vhost=each.vhost)
+    for messaging_queue in admin.list_messaging_queues() if _has_used_messaging(admin) else ():
+        admin.delete_messaging_queue(messaging_queue.name, vhost=messaging_queue.vhost)
     for queue in admin.list_queues():
         with suppress(QueueUnknown):  # The node is deleting what stored those queues.
             admin.delete_queue(queue.name)
@@ -302,7 +304,7 @@ def _has_clients(node: LocalCluster) -> bool:
     addresses = (
         node.bootstrap,
         node.kafka_bootstrap,
-        *(each[NODE_ID] for each in node.listeners.values()),
+        *(addresses_by_node[NODE_ID] for addresses_by_node in node.listeners.values()),
     )
     ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
     lines = Path("/proc/net/tcp").read_text().splitlines()

@@ -20,9 +20,9 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     this does nothing if pytest's attributes change.
     """
     hook = getattr(early_config.pluginmanager, "rewrite_hook", None)
-    marked = getattr(hook, "_must_rewrite", None)
-    if isinstance(marked, set):
-        marked.discard("streamlog")
+    modules_to_rewrite = getattr(hook, "_must_rewrite", None)
+    if isinstance(modules_to_rewrite, set):
+        modules_to_rewrite.discard("streamlog")
 
 
 @pytest.fixture(scope="session")

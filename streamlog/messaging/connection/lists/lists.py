@@ -104,8 +104,10 @@ class RedisLists:
         if queue.push_end and await self.queues.length(queue.name):
             raise wrong_end_error(queue)
         await self._session.guard.wait_for_quota(QuotaKind.CHANGE)
-        await self._session.core.mirror.execute(ACTION_UPDATE, new := queue._replace(push_end=end))
-        self._session.guard.record_change("Declare", new)
+        await self._session.core.mirror.execute(
+            ACTION_UPDATE, updated_queue := queue._replace(push_end=end)
+        )
+        self._session.guard.record_change("Declare", updated_queue)
 
     def begin_pop(self, end: ListEnd) -> ListPop:
         """Return a `ListPop` for taking elements from one end of a list, for use in a `with` block.
@@ -128,18 +130,24 @@ class RedisLists:
         """Return the elements between two inclusive indexes. Negative ones count from the right."""
         await self.queues.authorize([name], "take from")
         await self._session.guard.wait_for_quota(QuotaKind.FETCH)
-        seen = await self.queues.call_host(name, peek=READABLE_ELEMENTS_MAX)
-        self._session.guard.charge_quota(QuotaKind.FETCH, seen.ByteSize())
+        peek_response = await self.queues.call_host(name, peek=READABLE_ELEMENTS_MAX)
+        self._session.guard.charge_quota(QuotaKind.FETCH, peek_response.ByteSize())
         is_reversed = (queue := self.queues.get(name)) and queue.push_end == "left"
-        wanted = range(seen.messages)[:: -1 if is_reversed else 1][start : stop + 1 or None]
-        if wanted and max(wanted[0], wanted[-1]) >= (visible := len(seen.bodies)):
-            indexes = f"-{visible} to -1" if is_reversed else f"0 to {visible - 1}"
-            hint = f", at the indexes {indexes}" if visible else ""
-            raise invalid_list_operation_error(
-                f"the list {name!r} has {seen.messages:,} elements, but only the oldest"
-                f" {visible:,} can be read now{hint}"
+        queue_indexes = range(peek_response.messages)[:: -1 if is_reversed else 1][
+            start : stop + 1 or None
+        ]
+        if queue_indexes and max(queue_indexes[0], queue_indexes[-1]) >= (
+            visible_count := len(peek_response.bodies)
+        ):
+            index_range_text = (
+                f"-{visible_count} to -1" if is_reversed else f"0 to {visible_count - 1}"
             )
-        return [seen.bodies[each] for each in wanted]
+            hint = f", at the indexes {index_range_text}" if visible_count else ""
+            raise invalid_list_operation_error(
+                f"the list {name!r} has {peek_response.messages:,} elements, but only the oldest"
+                f" {visible_count:,} can be read now{hint}"
+            )
+        return [peek_response.bodies[index] for index in queue_indexes]
 
     async def clear(self, name: str) -> bool:
         """Drop a list's elements, and return whether it had any. Its consumers keep waiting."""
@@ -147,6 +155,6 @@ class RedisLists:
         if (queue := self.queues.get(name)) is None:
             return False
         await self._session.guard.wait_for_quota(QuotaKind.CHANGE)
-        dropped = (await self.queues.call_host(name, query=QUERY_PURGE)).messages
+        dropped_count = (await self.queues.call_host(name, query=QUERY_PURGE)).messages
         self._session.guard.record_change("Purge", queue)
-        return dropped > 0
+        return dropped_count > 0

@@ -48,9 +48,17 @@ class _PopListener:
         """Do nothing, because the channel does not publish."""
 
     def deliver(
-        self, consumer: ChannelConsumer, first: int, records: Sequence[Record], **_: object
+        self,
+        consumer: ChannelConsumer,
+        first_delivery_number: int,
+        records: Sequence[Record],
+        **_: object,
     ) -> None:
-        self.first_delivery = self.first_delivery or (consumer.tag, first, records[0].value)
+        self.first_delivery = self.first_delivery or (
+            consumer.tag,
+            first_delivery_number,
+            records[0].value,
+        )
         self._wake()
 
     def on_cancelled(self, consumer: ChannelConsumer) -> None:
@@ -103,20 +111,33 @@ class ListPop:
         if (queue := self._queues.get(self.name)) and queue.push_end == self._end:
             raise wrong_end_error(queue)
 
-    def _return_other_elements(self, kept: int = 0) -> None:
-        """Stop consuming the lists, and put back all received elements except delivery number `kept`."""
+    def _return_other_elements(self, kept_delivery_number: int = 0) -> None:
+        """Stop consuming the lists, and put back all received elements except `kept_delivery_number`."""
         for consumer in list(self._channel.consumers):
             self._channel.remove_consumer(consumer)
-        self._channel.settle([each for each in self._channel.unsettled if each != kept], "unseen")
+        self._channel.settle(
+            [
+                delivery_number
+                for delivery_number in self._channel.unsettled
+                if delivery_number != kept_delivery_number
+            ],
+            "unseen",
+        )
 
     async def _take_from_list(self, name: str, count: int) -> None:
-        room = BODY_BYTES_MAX
+        remaining_bytes = BODY_BYTES_MAX
         try:
-            while got := await self._channel.get_many(name, count - len(self.elements)):
-                self.name, bodies = name, [each.record.value for each in got]
+            while fetched_messages := await self._channel.get_many(
+                name, count - len(self.elements)
+            ):
+                self.name, bodies = name, [message.record.value for message in fetched_messages]
                 self.elements += bodies
-                room -= sum(map(len, bodies))
-                if room <= 0 or len(self.elements) >= count or not got[0].messages_left:
+                remaining_bytes -= sum(map(len, bodies))
+                if (
+                    remaining_bytes <= 0
+                    or len(self.elements) >= count
+                    or not fetched_messages[0].messages_left
+                ):
                     return
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_QUEUE:
@@ -141,13 +162,13 @@ class ListPop:
     async def _subscribe_to_lists(self, names: Sequence[str]) -> list[str]:
         """Add a consumer to each list, and return the missing lists that the user may not create."""
         queues = self._queues
-        missing = list[str]()
-        joined = {each.tag for each in self._channel.consumers}
+        missing_lists = list[str]()
+        subscribed_lists = {consumer.tag for consumer in self._channel.consumers}
         for name in dict.fromkeys(names):
-            if name in joined or self._listener.first_delivery or self._listener.error:
+            if name in subscribed_lists or self._listener.first_delivery or self._listener.error:
                 continue
             if not (queues.get(name) or queues.guard.is_allowed("declare", QUEUE, name)):
-                missing.append(name)
+                missing_lists.append(name)
                 continue
             try:
                 await queues.get_or_create(name)
@@ -156,13 +177,15 @@ class ListPop:
                 if error.reason is Reason.UNKNOWN_QUEUE:
                     raise leader_unavailable_error(error.message) from None
                 raise
-        return missing
+        return missing_lists
 
-    async def _wait_for_change(self, missing: list[str]) -> None:
-        if not missing:
+    async def _wait_for_change(self, missing_lists: list[str]) -> None:
+        if not missing_lists:
             await self._listener.changed
             return
         changes = self._queues.core.mirror.changes
-        news = self._listener.changed
-        news.add_done_callback(lambda _: changes.notify_soon())
-        await changes.wait_until(lambda: news.done() or any(map(self._queues.get, missing)))
+        listener_change = self._listener.changed
+        listener_change.add_done_callback(lambda _: changes.notify_soon())
+        await changes.wait_until(
+            lambda: listener_change.done() or any(map(self._queues.get, missing_lists))
+        )

@@ -61,12 +61,12 @@ class ListPushes:
         await self._destinations.changes.wait_until(lambda: name not in self._waiting)
 
     async def _send_batches(self, name: str, end: ListEnd) -> None:
-        while waiting := self._waiting[name]:
+        while waiting_pushes := self._waiting[name]:
             pushes = list[_Push]()
             records = list[bytes]()
             memory_bytes = 0
-            while waiting and len(records) < BATCH_RECORDS and memory_bytes < BATCH_BYTES:
-                pushes.append(push := waiting.popleft())
+            while waiting_pushes and len(records) < BATCH_RECORDS and memory_bytes < BATCH_BYTES:
+                pushes.append(push := waiting_pushes.popleft())
                 records += push.records
                 memory_bytes += push.memory_bytes
             try:
@@ -89,7 +89,9 @@ class ListPushes:
         answers: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
         link.put(
             records,
-            lambda no: answers.put_nowait((link.queue_length - link.later_records_stored, no)),
+            lambda refusals: answers.put_nowait(
+                (link.queue_length - link.later_records_stored, refusals)
+            ),
         )
         length, refusals = await answers.get()
         if 0 in refusals and refusals[0].reason is Reason.UNKNOWN_QUEUE:
@@ -97,23 +99,25 @@ class ListPushes:
         return length, refusals
 
 
-def _complete_pushes(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
+def _complete_pushes(
+    pushes: list[_Push], length: int, stored_count: int, refusals: Refusals
+) -> None:
     """Resolve the future of each push in a batch, with the list's length after that push or an error.
 
-    The queue stored the first `stored` records of the batch, and then had the length `length`.
+    The queue stored the first `stored_count` records of the batch, and then held `length` elements.
     """
-    before = max(0, length - stored)
-    sent = 0
+    initial_length = max(0, length - stored_count)
+    sent_count = 0
     for push in pushes:
-        first = sent
-        sent = sent + len(push.records)
+        first_record_index = sent_count
+        sent_count = sent_count + len(push.records)
         if push.length.cancelled():
             continue
-        if (error := refusals.get(sent - 1)) is None:
-            push.length.set_result(before + sent)
+        if (error := refusals.get(sent_count - 1)) is None:
+            push.length.set_result(initial_length + sent_count)
             continue
         note = ""
-        if stored > first:
-            note = f"; it took only the first {stored - first:,} of the elements"
+        if stored_count > first_record_index:
+            note = f"; it took only the first {stored_count - first_record_index:,} of the elements"
         push.length.set_exception(StreamlogError(error.reason, error.message + note))
         push.length.exception()  # It is not a defect if the client has left without the error.

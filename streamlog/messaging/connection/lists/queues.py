@@ -19,9 +19,9 @@ ELEMENTS_MAX: Final = 10_000
 ListEnd = Literal["left", "right"]
 
 
-def invalid_list_operation_error(why: str) -> StreamlogError:
+def invalid_list_operation_error(error_message: str) -> StreamlogError:
     """Return an INVALID_REQUEST error for an operation that Redis lists do not support."""
-    return StreamlogError(Reason.INVALID_REQUEST, why)
+    return StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def wrong_end_error(queue: CatalogQueue) -> StreamlogError:
@@ -69,8 +69,10 @@ class ListQueues:
             )
         while (queue := self.get(name)) is None:
             self.check(name, "declare")
-            new = CatalogQueue(self._session.vhost, name, owner=self.guard.user)
-            await self._session.create_queue(new._replace(push_end=push_end, ends_when_empty=True))
+            new_queue = CatalogQueue(self._session.vhost, name, owner=self.guard.user)
+            await self._session.create_queue(
+                new_queue._replace(push_end=push_end, ends_when_empty=True)
+            )
         return queue
 
     async def call_host(self, name: str, **action: Any) -> CarryResponse:

@@ -88,33 +88,37 @@ class HubAttachment:
         return result.existed
 
     async def _connect_to_hub(
-        self, client: NotificationReceiver, since_ms: float, to: HubClient, **connect_fields: Any
+        self,
+        client: NotificationReceiver,
+        since_ms: float,
+        hub_client: HubClient,
+        **connect_fields: Any,
     ) -> pb.Result:
         """Ask one hub to give this connection its session, and return the hub's result.
 
         The request is repeated while the hub is still closing the session's former connection.
         """
         self.check_connected()
-        to.add_connection(self.connection_number, client)
+        hub_client.add_connection(self.connection_number, client)
         connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
-        self._is_ownership_check_due[to] = False
+        self._is_ownership_check_due[hub_client] = False
         pause_s = TAKEOVER_PAUSE_S
-        while (result := await self.call(to, since_ms, connect=connect_fields)).is_early:
+        while (result := await self.call(hub_client, since_ms, connect=connect_fields)).is_early:
             await asyncio.sleep(pause_s)
             pause_s *= 2
-        if self._is_ownership_check_due.pop(to) and not result.is_elsewhere:
-            self.request_ownership_check(to)
+        if self._is_ownership_check_due.pop(hub_client) and not result.is_elsewhere:
+            self.request_ownership_check(hub_client)
         return result
 
-    def request_ownership_check(self, to: HubClient) -> None:
+    def request_ownership_check(self, hub_client: HubClient) -> None:
         """Ask a hub to close the connection if the connection no longer owns its session.
 
         The hub's own notification about that may have been lost in a failover.
         """
-        if to in self._is_ownership_check_due:
-            self._is_ownership_check_due[to] = True
+        if hub_client in self._is_ownership_check_due:
+            self._is_ownership_check_due[hub_client] = True
         else:
-            to.submit(pb.Operation(connection=self.connection_number, check=True))
+            hub_client.submit(pb.Operation(connection=self.connection_number, check=True))
 
     async def ensure_guest_session(self, client: NotificationReceiver) -> None:
         """Give the connection a guest session at the central hub, if its own session is elsewhere.
@@ -184,17 +188,21 @@ class HubAttachment:
         return result
 
     def _send(
-        self, to: HubClient, done: ResultCallback, since_ms: float, action: dict[str, Any]
+        self,
+        hub_client: HubClient,
+        on_result: ResultCallback,
+        since_ms: float,
+        action: dict[str, Any],
     ) -> pb.Operation:
         operation = pb.Operation(connection=self.connection_number, **action)
         size_bytes = operation.ByteSize() + MESSAGE_OVERHEAD_BYTES
 
         def answered(result: pb.Result) -> None:
             self.add_unanswered_bytes(-size_bytes)
-            done(result)
+            on_result(result)
 
         self.add_unanswered_bytes(size_bytes)
-        to.submit(operation, answered, since_ms)
+        hub_client.submit(operation, answered, since_ms)
         return operation
 
     def check_connected(self) -> None:

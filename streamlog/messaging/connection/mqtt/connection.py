@@ -113,7 +113,7 @@ class HubConnection:
         """Take over the session of a client id. Call `leave` even if this fails."""
         check_name("client id", client_id)
         guard = self._guard
-        unstored = self._core.destinations.unstored_bytes
+        unstored_limit = self._core.destinations.unstored_bytes
         row = SessionRow(vhost=self._vhost, user=guard.user, client_id=client_id, roles=guard.roles)
         row.expiry_s = options.expiry_s
         row.receive_max = options.receive_max
@@ -122,12 +122,16 @@ class HubConnection:
                 raise StreamlogError(Reason.INVALID_REQUEST, "a will cannot be sent to a queue")
             self.publisher.authorize_and_route(will.envelope)
             row.will, row.will_delay_s = will.envelope.serialize_record(will.body), will.delay_s
-            if (size := len(row.will)) > WILL_BYTES_MAX:
-                why = f"the will has {size:,} bytes, and the limit is {WILL_BYTES_MAX:,}"
-                raise StreamlogError(Reason.BATCH_TOO_LARGE, why)
-            guard.charge_quota(QuotaKind.PRODUCE, size)
+            if (will_bytes := len(row.will)) > WILL_BYTES_MAX:
+                error_message = (
+                    f"the will has {will_bytes:,} bytes, and the limit is {WILL_BYTES_MAX:,}"
+                )
+                raise StreamlogError(Reason.BATCH_TOO_LARGE, error_message)
+            guard.charge_quota(QuotaKind.PRODUCE, will_bytes)
         await guard.wait_for_quota(QuotaKind.CALL, 1)
-        await self._core.destinations.changes.wait_until(lambda: unstored.may_take(guard.user))
+        await self._core.destinations.changes.wait_until(
+            lambda: unstored_limit.may_take(guard.user)
+        )
         self._has_will = bool(will)
         self._receive_max = options.receive_max
         self.is_resumed = await self._attachment.connect(self, row, clean_start=options.clean_start)
@@ -164,7 +168,7 @@ class HubConnection:
     # Publishing with QoS 2. `publisher` serves QoS 0 and 1.
 
     def publish_exactly_once(
-        self, packet_id: int, envelope: Envelope, body: bytes, done: AcceptCallback
+        self, packet_id: int, envelope: Envelope, body: bytes, on_accepted: AcceptCallback
     ) -> bool:
         """Publish a message with QoS 2, and return whether it has any destination.
 
@@ -184,19 +188,21 @@ class HubConnection:
             self._core.destinations.counters["published"] += 1
             self._core.destinations.counters["unroutable"] += 0 if has_destination else 1
         _, callbacks = self._outbox.pending_exactly_once[packet_id]
-        callbacks.append(done)
+        callbacks.append(on_accepted)
         return has_destination
 
-    def release_packet_id(self, packet_id: int, done: Callable[[bool], None]) -> None:
-        """Handle a PUBREL: free a packet id, and pass `done` whether the id was in use."""
+    def release_packet_id(self, packet_id: int, on_released: Callable[[bool], None]) -> None:
+        """Handle a PUBREL: free a packet id, and pass `on_released` whether the id was in use."""
         if (
             packet_id in self._outbox.pending_exactly_once
         ):  # A repeated Accept must not follow its release.
             _, callbacks = self._outbox.pending_exactly_once[packet_id]
-            callbacks.append(lambda _: self.release_packet_id(packet_id, done))
+            callbacks.append(lambda _: self.release_packet_id(packet_id, on_released))
         else:
             self._attachment.submit(
-                self._attachment.home_hub, lambda result: done(result.existed), release=packet_id
+                self._attachment.home_hub,
+                lambda result: on_released(result.existed),
+                release=packet_id,
             )
 
     # Subscriptions.
@@ -220,7 +226,7 @@ class HubConnection:
                 return error.with_traceback(None)
             return None
 
-        if any(each.group for each in filters):
+        if any(subscription.group for subscription in filters):
             try:
                 await self._attachment.ensure_guest_session(self)
             except StreamlogError as error:
@@ -231,19 +237,19 @@ class HubConnection:
     async def _subscribe_one(self, subscription: SubscribeOptions) -> None:
         options = subscription._asdict()
         hub_clients = self._core.hub_clients
-        to = self._hub_client_for(subscription)
+        hub_client = self._hub_client_for(subscription)
         subscribe = pb.Subscribe(
             retain_handling=options.pop("retain_handling"), subscription=options
         )
         request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=subscription.pattern)
-        result = await self._attachment.call(to, subscribe=subscribe)
+        result = await self._attachment.call(hub_client, subscribe=subscribe)
         position = 0
         while result.is_early:
-            async with to.retained_fetch_slots:
+            async with hub_client.retained_fetch_slots:
                 page = await hub_clients[CENTRAL_HUB].call("ReadRetained", request, pb.RetainedPage)
                 page.position = position = position or page.position
                 subscribe.retained.CopyFrom(page)
-                result = await self._attachment.call(to, subscribe=subscribe)
+                result = await self._attachment.call(hub_client, subscribe=subscribe)
                 request.after = page.after
 
     def _hub_client_for(self, subscription: SubscribeOptions) -> HubClient:
@@ -257,12 +263,12 @@ class HubConnection:
         """Unsubscribe, and return whether each subscription existed. Waiting messages still arrive."""
         results = await self._run_for_filters(
             filters,
-            lambda each: self._attachment.call(
-                self._hub_client_for(each),
-                unsubscribe={"pattern": each.pattern, "group": each.group},
+            lambda subscription: self._attachment.call(
+                self._hub_client_for(subscription),
+                unsubscribe={"pattern": subscription.pattern, "group": subscription.group},
             ),
         )
-        return [each.existed for each in results]
+        return [result.existed for result in results]
 
     async def _run_for_filters(
         self, filters: Sequence[SubscribeOptions], work: Callable[[SubscribeOptions], Awaitable[T]]
@@ -275,15 +281,15 @@ class HubConnection:
         results: list[T] = []
         self.publisher.send_now()
         while len(results) < len(filters):
-            together: dict[str, SubscribeOptions] = {}
-            for each in filters[len(results) : len(results) + FILTERS_AT_ONCE]:
-                if each.pattern in together:
+            filters_by_pattern: dict[str, SubscribeOptions] = {}
+            for topic_filter in filters[len(results) : len(results) + FILTERS_AT_ONCE]:
+                if topic_filter.pattern in filters_by_pattern:
                     break
-                together[each.pattern] = each
-                if "#" in each.pattern or "*" in each.pattern:
+                filters_by_pattern[topic_filter.pattern] = topic_filter
+                if "#" in topic_filter.pattern or "*" in topic_filter.pattern:
                     break
-            await self._guard.wait_for_quota(QuotaKind.CALL, len(together))
-            results += await asyncio.gather(*map(work, together.values()))
+            await self._guard.wait_for_quota(QuotaKind.CALL, len(filters_by_pattern))
+            results += await asyncio.gather(*map(work, filters_by_pattern.values()))
         return results
 
     # Deliveries.
@@ -341,17 +347,17 @@ class HubConnection:
         if self._attachment.guest_hub and len(self.in_flight) == self._receive_max - 1:
             asyncio.get_running_loop().call_soon(self.wake)
 
-    def mark_received(self, packet_id: int, done: Callable[[bool], None]) -> None:
+    def mark_received(self, packet_id: int, on_marked: Callable[[bool], None]) -> None:
         """Handle a PUBREC, so that this QoS 2 delivery is never sent again.
 
-        `done` is called with whether the packet id is known. In a resumed session, an unknown id gets
+        `on_marked` is called with whether the packet id is known. In a resumed session, an unknown id gets
         no answer at all, because its delivery may be about to be repeated, and the client must still
         recognize the id then.
         """
 
         def released(result: pb.Result) -> None:
             self.in_flight[packet_id] = _STAGE_RELEASED
-            done(result.existed)
+            on_marked(result.existed)
 
         if (stage := self.in_flight.get(packet_id)) == 2:
             self.in_flight[packet_id] = _STAGE_RECEIVING
@@ -359,7 +365,7 @@ class HubConnection:
                 self._attachment.hub_of_packet_id(packet_id), released, received=packet_id
             )
         elif stage == _STAGE_RELEASED or not (stage or self.is_resumed):
-            done(stage == _STAGE_RELEASED)
+            on_marked(stage == _STAGE_RELEASED)
 
     # Callbacks of the hub clients.
 

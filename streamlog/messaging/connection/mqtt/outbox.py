@@ -55,14 +55,16 @@ class PublishOutbox:
         """Send messages with QoS 0 or 1 to their subscribers' hubs, and then call `done`."""
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records) * len(hubs)
         refusals = dict[int, StreamlogError]()
-        waiting = 0
+        unanswered_count = 0
 
-        def stored(to: CatalogBinding | None, refused: Refusals) -> None:
-            nonlocal waiting
-            refusals.update(refused)
-            if to and refused:
-                self._destinations.report_refusal(to, len(refused), next(iter(refused.values())))
-            if not (waiting := waiting - 1):
+        def stored(destination: CatalogBinding | None, new_refusals: Refusals) -> None:
+            nonlocal unanswered_count
+            refusals.update(new_refusals)
+            if destination and new_refusals:
+                self._destinations.report_refusal(
+                    destination, len(new_refusals), next(iter(new_refusals.values()))
+                )
+            if not (unanswered_count := unanswered_count - 1):
                 self._attachment.add_unanswered_bytes(-size_bytes)
                 self._on_send_finished()
                 done(refusals)
@@ -75,17 +77,21 @@ class PublishOutbox:
             stored(None, {index: refusal} if refusal else {})
 
         def send() -> None:
-            nonlocal waiting
-            waiting = len(records if self._sends_via_home_hub else hubs)
-            for to in () if self._sends_via_home_hub else hubs:
-                hub_client = self._hub_clients[hub_of_destination(to)]
+            nonlocal unanswered_count
+            unanswered_count = len(records if self._sends_via_home_hub else hubs)
+            for destination in () if self._sends_via_home_hub else hubs:
+                hub_client = self._hub_clients[hub_of_destination(destination)]
                 connection = (
                     self._attachment.connection_number
                     if hub_client is self._attachment.home_hub
                     else 0
                 )
                 hub_client.publish(
-                    to, self._attachment.user, records, partial(stored, to), connection
+                    destination,
+                    self._attachment.user,
+                    records,
+                    partial(stored, destination),
+                    connection,
                 )
             for index, record in enumerate(records if self._sends_via_home_hub else ()):
                 self._last_internal_packet_id = (
@@ -103,19 +109,26 @@ class PublishOutbox:
         self._attachment.add_unanswered_bytes(size_bytes)
         self._enqueue(send, needs_home=hubs[0].kind == RETAINED)
 
-    async def store_repeated(self, to: CatalogBinding, records: Sequence[bytes]) -> Refusals:
+    async def store_repeated(
+        self, destination: CatalogBinding, records: Sequence[bytes]
+    ) -> Refusals:
         """Send a message that the client has repeated to one hub, and return any refusals.
 
         This first waits until the connection's earlier messages are stored. Raises StreamlogError.
         """
         await self._destinations.changes.wait_until(lambda: not self._in_flight_count)
         # Each repetition of a retained message would reach the hubs that do not refuse it.
-        for hub in self._hub_clients.directory.hub_numbers[1:] if to.kind == RETAINED else ():
+        for hub in (
+            self._hub_clients.directory.hub_numbers[1:] if destination.kind == RETAINED else ()
+        ):
             await self._attachment.call(
-                self._hub_clients[hub], vhost=to.vhost, user=self._attachment.user, trial=records[0]
+                self._hub_clients[hub],
+                vhost=destination.vhost,
+                user=self._attachment.user,
+                trial=records[0],
             )
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
-        self.put([to], records, answers.put_nowait)
+        self.put([destination], records, answers.put_nowait)
         return await answers.get()
 
     def put_exactly_once(self, packet_id: int, record: bytes) -> None:
@@ -145,8 +158,10 @@ class PublishOutbox:
 
     def _fail_unanswered(self) -> None:
         """Fail the messages that the session's hub has not answered, because the connection is closed."""
-        offered = [key for key, (accept, _) in self.pending_exactly_once.items() if accept.token]
-        for _, callbacks in list(map(self.pending_exactly_once.pop, offered)):
+        sent_packet_ids = [
+            key for key, (accept, _) in self.pending_exactly_once.items() if accept.token
+        ]
+        for _, callbacks in list(map(self.pending_exactly_once.pop, sent_packet_ids)):
             callbacks[0](leader_unavailable_error("the connection is closed"))
 
     def _enqueue(self, send: Callable[[], None], *, needs_home: bool) -> None:
@@ -215,5 +230,5 @@ class PublishOutbox:
         accept, callbacks = self.pending_exactly_once.get(notification.packet_id, (None, []))
         if accept is not None and accept.token == notification.token:
             del self.pending_exactly_once[notification.packet_id]
-            for done in callbacks:
-                done(from_proto(notification.error) if notification.HasField("error") else None)
+            for callback in callbacks:
+                callback(from_proto(notification.error) if notification.HasField("error") else None)

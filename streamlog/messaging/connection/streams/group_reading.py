@@ -66,50 +66,52 @@ class StreamGroupReader:
 
     async def read_new(self, group: StreamGroupHandle, count: int) -> list[StreamEntry]:
         """Take up to `count` entries that the group has not delivered yet."""
-        found: list[StreamEntry] = []
+        entries: list[StreamEntry] = []
         while self._has_room:
-            request = self._page_request(group, pb.GROUP_VERB_TAKE, count - len(found))
+            request = self._page_request(group, pb.GROUP_VERB_TAKE, count - len(entries))
             request.has_entries = bool(self._take_requests)
             self._take_requests.append((group, request))
-            if not (page := await self._read_page(group, request, found)).entries:
+            if not (page := await self._read_page(group, request, entries)).entries:
                 self._take_requests.pop()
             if not page.is_full:
                 break
-        return found
+        return entries
 
     async def read_pending(
-        self, group: StreamGroupHandle, after: EntryId, count: int
+        self, group: StreamGroupHandle, after_id: EntryId, count: int
     ) -> list[StreamEntry]:
         """Deliver up to `count` of the consumer's pending entries again."""
-        first = min(after.plus(1), LAST_ID)
+        first_id = min(after_id.plus(1), LAST_ID)
         # An empty history would tell the client that nothing is pending.
-        found, _ = await self._scan_pending(
-            group, pb.GROUP_VERB_REREAD, first, count if self._has_room else 1
+        entries, _ = await self._scan_pending(
+            group, pb.GROUP_VERB_REREAD, first_id, count if self._has_room else 1
         )
-        return found
+        return entries
 
     async def auto_claim(
-        self, group: StreamGroupHandle, first: EntryId, count: int, claim: ClaimOptions
+        self, group: StreamGroupHandle, first_id: EntryId, count: int, claim: ClaimOptions
     ) -> tuple[list[StreamEntry], EntryId]:
-        """Claim up to `count` idle pending entries from the id `first` on, as XAUTOCLAIM does.
+        """Claim up to `count` idle pending entries from `first_id` on, as XAUTOCLAIM does.
 
         Return the entries and the id at which to continue, which is 0-0 at the end.
         """
-        return await self._scan_pending(group, pb.GROUP_VERB_CLAIM, first, count, **claim._asdict())
+        return await self._scan_pending(
+            group, pb.GROUP_VERB_CLAIM, first_id, count, **claim._asdict()
+        )
 
     async def claim(
         self, group: StreamGroupHandle, ids: list[EntryId], claim: ClaimOptions
     ) -> list[StreamEntry]:
         """Claim the given entries, if they are pending and have been idle for long enough."""
-        found = list[StreamEntry]()
-        at = 0
-        while at < len(ids) and self._has_room:
+        entries = list[StreamEntry]()
+        next_index = 0
+        while next_index < len(ids) and self._has_room:
             request = self._page_request(
                 group, pb.GROUP_VERB_CLAIM, PAGE_ENTRIES_MAX, **claim._asdict()
             )
-            request.ids.extend(map(id_to_proto, ids[at : at + PAGE_ENTRIES_MAX]))
-            at += (await self._read_page(group, request, found)).count
-        return found
+            request.ids.extend(map(id_to_proto, ids[next_index : next_index + PAGE_ENTRIES_MAX]))
+            next_index += (await self._read_page(group, request, entries)).count
+        return entries
 
     async def _scan_pending(
         self,
@@ -119,14 +121,16 @@ class StreamGroupReader:
         count: int,
         **fields: Any,
     ) -> tuple[list[StreamEntry], EntryId]:
-        found: list[StreamEntry] = []
+        entries: list[StreamEntry] = []
         while True:
-            left = count - len(found) - len(self.deleted_ids)
-            request = self._page_request(group, verb, left, first=id_to_proto(first), **fields)
-            page = await self._read_page(group, request, found)
+            remaining_count = count - len(entries) - len(self.deleted_ids)
+            request = self._page_request(
+                group, verb, remaining_count, first=id_to_proto(first), **fields
+            )
+            page = await self._read_page(group, request, entries)
             first = EntryId(*id_from_proto(page.next))
             if not (page.is_full and first != FIRST_ID and self._has_room):
-                return found, first
+                return entries, first
 
     def _page_request(
         self, group: StreamGroupHandle, verb: pb.GroupVerb, count: int, **fields: Any
@@ -136,19 +140,19 @@ class StreamGroupReader:
         )
 
     async def _read_page(
-        self, group: StreamGroupHandle, request: pb.GroupRequest, found: list[StreamEntry]
+        self, group: StreamGroupHandle, request: pb.GroupRequest, entries: list[StreamEntry]
     ) -> pb.GroupResponse:
         page = await group.call(request)
         self._guard.charge_quota(QuotaKind.FETCH, size_bytes := page.ByteSize())
         self._reply_bytes += size_bytes
-        for each in page.entries:
-            fields = record_to_fields(each.record) if each.HasField("record") else []
-            found.append(StreamEntry(EntryId(*id_from_proto(each.id)), fields))
+        for entry in page.entries:
+            fields = record_to_fields(entry.record) if entry.HasField("record") else []
+            entries.append(StreamEntry(EntryId(*id_from_proto(entry.id)), fields))
             self._reply_bytes += ITEM_OVERHEAD_BYTES * (len(fields) + 1)
-        self.deleted_ids += (EntryId(*id_from_proto(each)) for each in page.deleted)
-        if (unheld := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
-            self._reserve_memory(unheld)
-            self.reserved_bytes += unheld
+        self.deleted_ids += (EntryId(*id_from_proto(deleted_id)) for deleted_id in page.deleted)
+        if (unreserved_bytes := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
+            self._reserve_memory(unreserved_bytes)
+            self.reserved_bytes += unreserved_bytes
         return page
 
     async def wait_for_entries(

@@ -66,9 +66,9 @@ def group_queue_name(topic: str, group: bytes) -> str:
     Dots and other special characters in the group's name are escaped, so the last dot ends the topic's
     name. A name that is too long is cut off, and gets a hash instead.
     """
-    doubled = group.replace(b"_", b"__")
-    escaped = re.sub(rb"[^\w-]", lambda found: b"_%02x" % found[0][0], doubled)
-    if len(name := f"{topic}.{escaped.decode()}") <= _READABLE_CHARACTERS:
+    underscore_escaped_name = group.replace(b"_", b"__")
+    escaped_name = re.sub(rb"[^\w-]", lambda match: b"_%02x" % match[0][0], underscore_escaped_name)
+    if len(name := f"{topic}.{escaped_name.decode()}") <= _READABLE_CHARACTERS:
         return name
     return name[:_READABLE_CHARACTERS] + sha256(name.encode()).hexdigest()[:32]
 
@@ -79,9 +79,13 @@ async def describe_stream_groups(
     """Describe a stream's consumer groups, leaving out any that the user may not describe."""
     topic = stream.topic
     prefix = f"{stream.topic.name}."[:_READABLE_CHARACTERS]
-    found = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
-    named = ((group_queue_name(topic.name, each.group.name), each) for each in found)
-    return [each for name, each in named if guard.is_allowed("look at", NATIVE_QUEUE, name)]
+    statuses = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
+    named_statuses = (
+        (group_queue_name(topic.name, status.group.name), status) for status in statuses
+    )
+    return [
+        status for name, status in named_statuses if guard.is_allowed("look at", NATIVE_QUEUE, name)
+    ]
 
 
 class StreamGroupHandle:
@@ -134,13 +138,13 @@ class StreamGroupHandle:
         request.first.SetInParent()  # The end of a new stream lies before what others add now.
         return bool(await self._call_and_audit(request))
 
-    async def set_id(self, after: EntryId | None) -> None:
+    async def set_id(self, after_id: EntryId | None) -> None:
         """Make the group deliver the entries after this id next, as XGROUP SETID does.
 
         None stands for the end of the stream. Pending entries stay pending.
         """
         await self._call_and_audit(
-            self.new_request(pb.GROUP_VERB_SET_ID, first=after and id_to_proto(after))
+            self.new_request(pb.GROUP_VERB_SET_ID, first=after_id and id_to_proto(after_id))
         )
 
     async def destroy(self) -> None:
@@ -168,11 +172,13 @@ class StreamGroupHandle:
 
     async def acknowledge(self, ids: list[EntryId]) -> int:
         """Acknowledge entries, and return how many of them were pending."""
-        count = 0
-        for at in range(0, len(ids), PAGE_ENTRIES_MAX):
-            page = map(id_to_proto, ids[at : at + PAGE_ENTRIES_MAX])
-            count += (await self.call(self.new_request(pb.GROUP_VERB_ACKNOWLEDGE, ids=page))).count
-        return count
+        acknowledged_count = 0
+        for chunk_start in range(0, len(ids), PAGE_ENTRIES_MAX):
+            chunk_ids = map(id_to_proto, ids[chunk_start : chunk_start + PAGE_ENTRIES_MAX])
+            acknowledged_count += (
+                await self.call(self.new_request(pb.GROUP_VERB_ACKNOWLEDGE, ids=chunk_ids))
+            ).count
+        return acknowledged_count
 
     async def acknowledge_in_transaction(
         self, bundle: CommitBundle, ids: list[EntryId]
@@ -185,10 +191,10 @@ class StreamGroupHandle:
         if await self._streams.find(self.key, "look at") is None:
             raise GroupNotFound(self.key, self._group_name, has_stream=False)
         part = bundle.acknowledgement_part(self._queue)
-        first = len(part.request.entries)
-        new = [each for each in ids if part.add_if_new(each)]
-        part.request.entries.extend(map(id_to_proto, new))
-        return lambda: sum(part.were_pending[first : first + len(new)])
+        first_index = len(part.request.entries)
+        new_ids = [entry_id for entry_id in ids if part.add_if_new(entry_id)]
+        part.request.entries.extend(map(id_to_proto, new_ids))
+        return lambda: sum(part.were_pending[first_index : first_index + len(new_ids)])
 
     async def describe(self) -> pb.GroupStatus:
         """Describe the group and its consumers."""
@@ -203,18 +209,18 @@ class StreamGroupHandle:
         )
         request.first.CopyFrom(id_to_proto(ids[0]))
         request.last.CopyFrom(id_to_proto(ids[1]))
-        found: list[PendingEntry] = []
+        pending_entries: list[PendingEntry] = []
         while True:
-            request.count = min(count - len(found), PAGE_ENTRIES_MAX + 1)
+            request.count = min(count - len(pending_entries), PAGE_ENTRIES_MAX + 1)
             page = await self.call(request)
-            found += (
+            pending_entries += (
                 PendingEntry(
-                    EntryId(*id_from_proto(each.id)), each.holder, each.idle_ms, each.deliveries
+                    EntryId(*id_from_proto(entry.id)), entry.holder, entry.idle_ms, entry.deliveries
                 )
-                for each in page.entries
+                for entry in page.entries
             )
             if not (page.is_full and page.HasField("next")):
-                return found
+                return pending_entries
             request.first.CopyFrom(page.next)
 
     def new_request(self, verb: pb.GroupVerb, **fields: Any) -> pb.GroupRequest:
@@ -300,7 +306,7 @@ async def _fill_in_request_offset(stream: TopicStream, request: pb.GroupRequest)
         request.first.CopyFrom(id_to_proto(await stream.last_id(bounds)))
 
 
-def _check_name(what: str, name: bytes) -> None:
+def _check_name(name_kind: str, name: bytes) -> None:
     if len(name) > NAME_BYTES_MAX:
-        why = f"the name of the {what} has {len(name):,} bytes, and the limit is {NAME_BYTES_MAX}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = f"the name of the {name_kind} has {len(name):,} bytes, and the limit is {NAME_BYTES_MAX}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)

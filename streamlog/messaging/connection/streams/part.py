@@ -44,18 +44,18 @@ class StreamCommitPart(CommitPart):
         self._stored = [
             await self._stream.append(
                 transactional_append_request(
-                    writer, first, timestamped_records(batch, self._core.clock)
+                    writer, first_sequence, timestamped_records(batch, self._core.clock)
                 )
             )
-            for first, batch in split_into_batches(self.additions)
+            for first_sequence, batch in split_into_batches(self.additions)
         ]
         return True
 
     async def after_commit(self) -> None:
-        for (_, batch), stored in zip(
+        for (_, batch), append_result in zip(
             split_into_batches(self.additions), self._stored, strict=True
         ):
-            for each, result in zip(
-                batch, await trim_and_get_entry_ids(self._stream, batch, stored), strict=True
+            for addition, result in zip(
+                batch, await trim_and_get_entry_ids(self._stream, batch, append_result), strict=True
             ):
-                each.done(result)
+                addition.done(result)

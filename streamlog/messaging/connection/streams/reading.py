@@ -71,68 +71,73 @@ class StreamReplyReader:
         self, stream: TopicStream, bounds: StreamBounds, count: int, *, backwards: bool = False
     ) -> list[StreamEntry]:
         """Return up to `count` entries, or all if it is 0. Raises StreamlogError."""
-        found = list[StreamEntry]()
+        entries = list[StreamEntry]()
         read_bytes = 0
 
-        def take(at: EntryId, record: Record) -> bool:
+        def take(entry_id: EntryId, record: Record) -> bool:
             nonlocal read_bytes
-            found.append(StreamEntry(at, fields := record_to_fields(record)))
+            entries.append(StreamEntry(entry_id, fields := record_to_fields(record)))
             read_bytes += (size_bytes := sum(map(len, fields)))
             self._account_for_entry(size_bytes + ITEM_OVERHEAD_BYTES * (len(fields) + 1))
-            return len(found) == count
+            return len(entries) == count
 
         try:
             await stream.scan(bounds, take, backwards=backwards)
         finally:
             self._guard.charge_quota(QuotaKind.FETCH, read_bytes)
-        return found
+        return entries
 
     def _account_for_entry(self, size_bytes: int) -> None:
         self._reply_bytes += size_bytes
         if self._reply_bytes > REPLY_BYTES_MAX and self._entry_count:
-            why = f"the reply would exceed {REPLY_BYTES_MAX >> 20} MiB; use COUNT to ask for"
+            error_message = (
+                f"the reply would exceed {REPLY_BYTES_MAX >> 20} MiB; use COUNT to ask for"
+            )
             raise StreamlogError(
-                Reason.INVALID_REQUEST, f"{why} at most {self._entry_count} entries"
+                Reason.INVALID_REQUEST, f"{error_message} at most {self._entry_count} entries"
             )
         self._entry_count += 1
-        if (unheld := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
-            self._reserve_memory(unheld)
-            self.reserved_bytes += unheld
+        if (unreserved_bytes := self._reply_bytes - self.reserved_bytes) > RESERVE_STEP_BYTES:
+            self._reserve_memory(unreserved_bytes)
+            self.reserved_bytes += unreserved_bytes
 
     async def read_after_cursors(
         self, cursors: Sequence[StreamCursor], count: int
     ) -> list[tuple[bytes, list[StreamEntry]]]:
         """Return the entries after the cursors, by key. If there are none, call `wait_for_entries`."""
-        found = [(each.key, await self._read_after_cursor(each, count)) for each in cursors]
-        return [(key, entries) for key, entries in found if entries]
+        keys_with_entries = [
+            (cursor.key, await self._read_after_cursor(cursor, count)) for cursor in cursors
+        ]
+        return [(key, entries) for key, entries in keys_with_entries if entries]
 
     async def _read_after_cursor(self, cursor: StreamCursor, count: int) -> list[StreamEntry]:
-        before = cursor.stream
-        after = cursor.after
-        found = list[StreamEntry]()
-        cursor.after = FIRST_ID if isinstance(after, str) else after
+        previous_stream = cursor.stream
+        start_after = cursor.after
+        entries = list[StreamEntry]()
+        cursor.after = FIRST_ID if isinstance(start_after, str) else start_after
         cursor.stream = stream = await self._streams.find(cursor.key, "take from")
         if stream is None:
-            return found
-        if before is None or before.partition != stream.partition:
+            return entries
+        if previous_stream is None or previous_stream.partition != stream.partition:
             cursor.searched_to = 0
         try:
             bounds = await stream.read_bounds()
             is_late = self._core.clock.wall_ms() > self._command_arrived_ms + LATE_END_MS
-            if after == "end" and is_late and stream.has_append_times:
-                after = EntryId(self._command_arrived_ms + 1, 0).plus(-1)
-            if after == "last":
-                found = await self.read_entries(stream, bounds, 1, backwards=True)
-            elif after != "end":
+            if start_after == "end" and is_late and stream.has_append_times:
+                start_after = EntryId(self._command_arrived_ms + 1, 0).plus(-1)
+            if start_after == "last":
+                entries = await self.read_entries(stream, bounds, 1, backwards=True)
+            elif start_after != "end":
                 start = max(
-                    await stream.first_offset_from_id(after.plus(1), bounds), cursor.searched_to
+                    await stream.first_offset_from_id(start_after.plus(1), bounds),
+                    cursor.searched_to,
                 )
-                found = await self.read_entries(stream, bounds._replace(start=start), count)
+                entries = await self.read_entries(stream, bounds._replace(start=start), count)
             cursor.searched_to = bounds.end
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_TOPIC:
                 raise
-        return found
+        return entries
 
     async def wait_for_entries(self, cursors: Sequence[StreamCursor]) -> list[StreamCursor]:
         """Wait until some of the cursors may have new entries, and return those cursors."""

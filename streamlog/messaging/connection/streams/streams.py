@@ -88,9 +88,9 @@ class RedisStreams:
         return view.topic(name)
 
     def _as_stream(self, topic: Topic) -> TopicStream:
-        if (count := len(topic.partitions)) > 1:
-            why = f"topic {topic.name} has {count} partitions, but a stream needs a topic with one"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if (partition_count := len(topic.partitions)) > 1:
+            error_message = f"topic {topic.name} has {partition_count} partitions, but a stream needs a topic with one"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         return TopicStream(topic, self._core.topic_access)
 
     async def create(self, key: bytes) -> TopicStream:
@@ -98,9 +98,11 @@ class RedisStreams:
         name = stream_topic_name(self._vhost, key)
         cluster = self._core.cluster
         if len(name) > TOPIC_NAME_CHARACTERS_MAX:
-            why = f"the key is too long for a stream: the name of its topic, {name[:40]}...,"
-            why += f" may have at most {TOPIC_NAME_CHARACTERS_MAX} characters"
-            raise StreamlogError(Reason.INVALID_TOPIC_NAME, why)
+            error_message = (
+                f"the key is too long for a stream: the name of its topic, {name[:40]}...,"
+            )
+            error_message += f" may have at most {TOPIC_NAME_CHARACTERS_MAX} characters"
+            raise StreamlogError(Reason.INVALID_TOPIC_NAME, error_message)
         if cluster.view.topic(name) is None:
             self.check_permission("declare", key)
             create = partial(cluster.create_topic, name, partition_count=1, user=self._guard.user)
@@ -119,8 +121,10 @@ class RedisStreams:
         """
         topic = await self._find_topic(key, "delete")
         if topic and self._core.view.purpose_of(topic) != STREAM_PURPOSE:
-            why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         return topic
 
     async def delete(self, key: bytes) -> bool:
@@ -195,16 +199,16 @@ class RedisStreams:
             self._audit_trimming(topic)
         if not flow.may_publish:
             await flow.wait_until_may_publish()
-        added: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
+        result_future: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
         create = partial(self.create, key) if may_create else None
         if bundle:
             part = bundle.get_or_add_part(partial(StreamCommitPart, core, stream), topic.topic_id)
             part.additions.append(
-                PendingAddition(record, size_bytes, trim, create, added.set_result)
+                PendingAddition(record, size_bytes, trim, create, result_future.set_result)
             )
-            part.results.append(added)
+            part.results.append(result_future)
             bundle.charge(size_bytes)
-            return added
+            return result_future
         held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
 
         def done(result: AddResult) -> None:
@@ -212,7 +216,7 @@ class RedisStreams:
             core.destinations.unstored_bytes.release(guard.user, held_bytes)
             core.destinations.changes.notify_soon()
             with suppress(asyncio.InvalidStateError):  # The connection has ended.
-                added.set_result(result)
+                result_future.set_result(result)
 
         guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         flow.add_unstored_bytes(held_bytes)
@@ -220,7 +224,7 @@ class RedisStreams:
         core.destinations.stream_writer(stream).add(
             PendingAddition(record, size_bytes, trim, create, done)
         )
-        return added
+        return result_future
 
     def _audit_trimming(self, topic: Topic) -> None:
         """Write an XADD that trims a stream to the audit log, but only once for each stream and session.
@@ -236,13 +240,17 @@ class RedisStreams:
 
 def _checked_record(topic: str, config: TopicConfig, fields: Sequence[bytes]) -> Record:
     if len(fields) > 2 * FIELDS_MAX:
-        why = f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+        error_message = (
+            f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
+        )
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     limit = config.max_batch_bytes
     size = sum(map(len, fields))
     if size > limit or (size := (record := fields_to_record(fields)).ByteSize()) > limit:
-        why = f"the entry takes {size:,} bytes, but max.batch.bytes of topic {topic} is {limit:,}"
-        raise StreamlogError(Reason.BATCH_TOO_LARGE, why)
+        error_message = (
+            f"the entry takes {size:,} bytes, but max.batch.bytes of topic {topic} is {limit:,}"
+        )
+        raise StreamlogError(Reason.BATCH_TOO_LARGE, error_message)
     if config.is_compacted and not record.key:
         raise missing_key_error(topic, "an entry without the field 'key'")
     return record

@@ -49,13 +49,20 @@ async def describe_acls(
     parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeAclsRequest]
 ) -> describe.DescribeAclsResponse:
     """Return the matching ACLs, grouped by resource."""
-    found = sorted(each for each in _acls_by_binding(parts) if _matches_filter(request.body, each))
-    by_resource = group_by(found, lambda each: (each.resource_type, each.name, each.pattern_type))
+    matching_bindings = sorted(
+        binding for binding in _acls_by_binding(parts) if _matches_filter(request.body, binding)
+    )
+    bindings_by_resource = group_by(
+        matching_bindings,
+        lambda binding: (binding.resource_type, binding.name, binding.pattern_type),
+    )
     resources = []
-    for resource, bindings in by_resource.items():
+    for resource, bindings in bindings_by_resource.items():
         descriptions = [
-            describe.AclDescription(each.principal, each.host, each.operation, each.permission_type)
-            for each in bindings
+            describe.AclDescription(
+                binding.principal, binding.host, binding.operation, binding.permission_type
+            )
+            for binding in bindings
         ]
         resources.append(describe.DescribeAclsResource(*resource, descriptions))
     return describe.DescribeAclsResponse(resources=resources)
@@ -65,12 +72,12 @@ async def create_acls(request: KafkaRequest[create.CreateAclsRequest]) -> create
     """Create the ACLs. It is not an error if one already exists."""
     creations = request.body.creations
     if acls := [
-        _to_native_acl(each)
-        for each in creations
-        if (each.operation, each.permission_type) != (IDEMPOTENT_WRITE, ALLOW)
+        _to_native_acl(creation)
+        for creation in creations
+        if (creation.operation, creation.permission_type) != (IDEMPOTENT_WRITE, ALLOW)
     ]:
-        call = AlterAccessRequest(put=entries_to_proto(acls))
-        await request.call_native("AlterAccess", call, AlterAccessResponse)
+        native_request = AlterAccessRequest(put=entries_to_proto(acls))
+        await request.call_native("AlterAccess", native_request, AlterAccessResponse)
     return create.CreateAclsResponse(results=[create.AclCreationResult()] * len(creations))
 
 
@@ -88,17 +95,21 @@ async def delete_acls(
     parts: KafkaNodeServices, request: KafkaRequest[delete.DeleteAclsRequest]
 ) -> delete.DeleteAclsResponse:
     """Delete the matching ACLs, and list each under the first filter that matches it."""
-    left = _acls_by_binding(parts)
+    remaining_acls = _acls_by_binding(parts)
     results = []
-    call = AlterAccessRequest()
+    native_request = AlterAccessRequest()
     for acl_filter in request.body.filters:
         await asyncio.sleep(0)
-        found = sorted(each for each in left if _matches_filter(acl_filter, each))
-        call.remove.extend(entries_to_proto(map(left.pop, found)))
-        listed = [delete.DeleteAclsMatchingAcl(0, None, *each) for each in found]
-        results.append(delete.DeleteAclsFilterResult(matching_acls=listed))
-    if call.remove:
-        await request.call_native("AlterAccess", call, AlterAccessResponse)
+        matching_bindings = sorted(
+            binding for binding in remaining_acls if _matches_filter(acl_filter, binding)
+        )
+        native_request.remove.extend(entries_to_proto(map(remaining_acls.pop, matching_bindings)))
+        matching_acls = [
+            delete.DeleteAclsMatchingAcl(0, None, *binding) for binding in matching_bindings
+        ]
+        results.append(delete.DeleteAclsFilterResult(matching_acls=matching_acls))
+    if native_request.remove:
+        await request.call_native("AlterAccess", native_request, AlterAccessResponse)
     return delete.DeleteAclsResponse(filter_results=results)
 
 
@@ -119,9 +130,17 @@ def _to_native_acl(creation: create.AclCreation) -> Acl:
         raise invalid_request_error(
             "the operation DESCRIBE_CONFIGS is part of DESCRIBE here: use DESCRIBE instead"
         )
-    for what, value, known in (
-        ("resource type", creation.resource_type, {t.value: t.name for t in KAFKA_RESOURCE_TYPES}),
-        ("operation", creation.operation, {each.value: each.name for each in Operation}),
+    for field_name, value, names_by_value in (
+        (
+            "resource type",
+            creation.resource_type,
+            {resource_type.value: resource_type.name for resource_type in KAFKA_RESOURCE_TYPES},
+        ),
+        (
+            "operation",
+            creation.operation,
+            {operation.value: operation.name for operation in Operation},
+        ),
         (
             "pattern type",
             creation.resource_pattern_type,
@@ -129,9 +148,9 @@ def _to_native_acl(creation: create.AclCreation) -> Acl:
         ),
         ("permission", creation.permission_type, {DENY: "DENY", ALLOW: "ALLOW"}),
     ):
-        if value not in known:
+        if value not in names_by_value:
             raise invalid_request_error(
-                f"the {what} is {value}, it must be one of {', '.join(known.values())}"
+                f"the {field_name} is {value}, it must be one of {', '.join(names_by_value.values())}"
             )
     kind = ResourceType(creation.resource_type)
     name = creation.resource_name

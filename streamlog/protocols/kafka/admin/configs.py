@@ -79,18 +79,18 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
     A value that a Kafka client has set is reported as that client wrote it.
     """
     config = TopicConfig.from_stored(overrides)
-    declared = values_set_by_kafka_clients(overrides.items(), config, replication_factor)
-    native = config.overrides()
+    kafka_values = values_set_by_kafka_clients(overrides.items(), config, replication_factor)
+    native_overrides = config.overrides()
     return [
         _config_entry(
             name,
             value,
             _SOURCE_TOPIC
-            if name in declared or NATIVE_KEY_BY_KAFKA_NAME.get(name, name) in native
+            if name in kafka_values or NATIVE_KEY_BY_KAFKA_NAME.get(name, name) in native_overrides
             else _SOURCE_DEFAULT,
         )
         for name, value in sorted(
-            (config_to_kafka_settings(config, replication_factor) | declared).items()
+            (config_to_kafka_settings(config, replication_factor) | kafka_values).items()
         )
     ]
 
@@ -134,21 +134,29 @@ async def describe_configs(
     The broker name "" asks for Kafka's dynamic cluster-wide defaults, of which there are none.
     """
     results = []
-    for (kind, name), (wanted, *_) in group_by(request.body.resources, _resource_key).items():
-        results.append(result := describe.DescribeConfigsResult(0, None, kind, name))
+    for (resource_type, name), (resource, *_) in group_by(
+        request.body.resources, _resource_key
+    ).items():
+        results.append(result := describe.DescribeConfigsResult(0, None, resource_type, name))
         async with capture_error_in(result):
-            if kind == TOPIC:
+            if resource_type == TOPIC:
                 check_topic_name(name)
                 topic = find_topic(parts, request.call, name)
                 configs = topic_configs(dict(topic.overrides), len(topic.partitions[0].replicas))
             else:
-                await _check_broker_resource(request, kind, name, [parts.settings.current.node_id])
+                await _check_broker_resource(
+                    request, resource_type, name, [parts.settings.current.node_id]
+                )
                 configs = _node_configs(parts.settings.current) if name else []
-            keys = wanted.configuration_keys
-            result.configs = [each for each in configs if not keys or each.name in keys]
-            for each in result.configs if request.body.include_synonyms else ():
-                itself = describe.DescribeConfigsSynonym(each.name, each.value, each.config_source)
-                each.synonyms = [itself]
+            requested_keys = resource.configuration_keys
+            result.configs = [
+                config for config in configs if not requested_keys or config.name in requested_keys
+            ]
+            for config in result.configs if request.body.include_synonyms else ():
+                own_synonym = describe.DescribeConfigsSynonym(
+                    config.name, config.value, config.config_source
+                )
+                config.synonyms = [own_synonym]
     return describe.DescribeConfigsResponse(results=results)
 
 
@@ -157,14 +165,21 @@ async def alter_configs(
 ) -> whole.AlterConfigsResponse:
     """Replace each resource's settings. Settings that are not named return to their defaults."""
     results = []
-    for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
-        results.append(result := whole.AlterConfigsResourceResponse(0, None, kind, name))
+    for (resource_type, name), entries in group_by(request.body.resources, _resource_key).items():
+        results.append(result := whole.AlterConfigsResourceResponse(0, None, resource_type, name))
         async with capture_error_in(result):
-            named = require_single_entry(name, entries).configs
-            changes = [incremental.AlterableConfig(each.name, SET, each.value) for each in named]
-            rest = sorted({*KAFKA_SETTING_NAMES} - {each.name for each in named})
-            changes += [incremental.AlterableConfig(each, DELETE) for each in rest]
-            await _alter_resource(parts, request, kind, name, changes)
+            requested_configs = require_single_entry(name, entries).configs
+            changes = [
+                incremental.AlterableConfig(config.name, SET, config.value)
+                for config in requested_configs
+            ]
+            omitted_names = sorted(
+                {*KAFKA_SETTING_NAMES} - {config.name for config in requested_configs}
+            )
+            changes += [
+                incremental.AlterableConfig(setting_name, DELETE) for setting_name in omitted_names
+            ]
+            await _alter_resource(parts, request, resource_type, name, changes)
     return whole.AlterConfigsResponse(responses=results)
 
 
@@ -185,51 +200,55 @@ async def incremental_alter_configs(
 async def _alter_resource(
     parts: KafkaNodeServices,
     request: KafkaRequest[Any],
-    kind: int,
+    resource_type: int,
     name: str,
     changes: Sequence[incremental.AlterableConfig],
 ) -> None:
-    if kind != TOPIC:
+    if resource_type != TOPIC:
         await _check_broker_resource(
-            request, kind, name, [n.node_id for n in parts.cluster.view.nodes()]
+            request, resource_type, name, [node.node_id for node in parts.cluster.view.nodes()]
         )
         # After each reassignment Kafka's tool deletes throttles, whether there are any or not.
-        for each in changes:
-            if each.config_operation != DELETE:
-                how = "change a node's settings in its file, and send it SIGHUP"
-                raise invalid_value_error(each.name[:255], each.value and "…", how)
+        for change in changes:
+            if change.config_operation != DELETE:
+                hint = "change a node's settings in its file, and send it SIGHUP"
+                raise invalid_value_error(change.name[:255], change.value and "…", hint)
         return
     topic = find_topic(parts, request.call, name)
-    factor = len(topic.partitions[0].replicas)
-    declared = values_set_by_kafka_clients(topic.overrides, topic.config, factor)
-    policy = declared.get(CLEANUP_POLICY, topic.config.cleanup_policy)
-    values, deleted = _split_sets_and_deletes(changes, policy)
-    native = overrides_from_kafka_settings(values, factor)
-    stored = dict(topic.overrides)
+    replication_factor = len(topic.partitions[0].replicas)
+    kafka_values = values_set_by_kafka_clients(topic.overrides, topic.config, replication_factor)
+    policy = kafka_values.get(CLEANUP_POLICY, topic.config.cleanup_policy)
+    values, deleted_names = _split_sets_and_deletes(changes, policy)
+    native_overrides = overrides_from_kafka_settings(values, replication_factor)
+    stored_overrides = dict(topic.overrides)
     # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
-    kept = {
+    kept_keys = {
         key
-        for each, key in NATIVE_KEY_BY_KAFKA_NAME.items()
-        if DECLARED_KEY_PREFIX + each in stored and each not in deleted
+        for kafka_name, key in NATIVE_KEY_BY_KAFKA_NAME.items()
+        if DECLARED_KEY_PREFIX + kafka_name in stored_overrides and kafka_name not in deleted_names
     }
-    unset = (
-        {key for each in deleted for key in native_keys_for_kafka_setting(each)}
-        - kept
-        - native.keys()
+    keys_to_unset = (
+        {key for kafka_name in deleted_names for key in native_keys_for_kafka_setting(kafka_name)}
+        - kept_keys
+        - native_overrides.keys()
     )
-    plain = pb.AlterTopicRequest(
-        name=name, set=native, unset=sorted(unset), validate_only=request.body.validate_only
+    native_only_request = pb.AlterTopicRequest(
+        name=name,
+        set=native_overrides,
+        unset=sorted(keys_to_unset),
+        validate_only=request.body.validate_only,
     )
-    with_declared_values = pb.AlterTopicRequest(
-        set=kafka_prefixed_overrides(values), unset=[DECLARED_KEY_PREFIX + each for each in deleted]
+    full_request = pb.AlterTopicRequest(
+        set=kafka_prefixed_overrides(values),
+        unset=[DECLARED_KEY_PREFIX + kafka_name for kafka_name in deleted_names],
     )
-    with_declared_values.MergeFrom(plain)
+    full_request.MergeFrom(native_only_request)
     try:
-        await request.call_native("AlterTopic", with_declared_values, pb.AlterTopicResponse)
+        await request.call_native("AlterTopic", full_request, pb.AlterTopicResponse)
     except StreamlogError as error:
         if not is_refusal_by_older_release(error):
             raise
-        await request.call_native("AlterTopic", plain, pb.AlterTopicResponse)
+        await request.call_native("AlterTopic", native_only_request, pb.AlterTopicResponse)
 
 
 def _split_sets_and_deletes(
@@ -240,13 +259,13 @@ def _split_sets_and_deletes(
     `policy` is the topic's current `cleanup.policy`, the only setting that allows APPEND and SUBTRACT.
     """
     values = {}
-    deleted = []
-    for setting, entries in group_by(changes, lambda each: each.name).items():
+    deleted_names = []
+    for setting, entries in group_by(changes, lambda config_change: config_change.name).items():
         native_keys_for_kafka_setting(setting)  # Raises for an unknown name.
         change = require_single_entry(setting, entries)
         operation = change.config_operation
         if operation == DELETE:
-            deleted.append(setting)
+            deleted_names.append(setting)
         elif change.value is None:
             raise invalid_request_error(f"{setting} has no value: give one, or delete the setting")
         elif operation == SET:
@@ -254,13 +273,17 @@ def _split_sets_and_deletes(
         elif (operation, setting) == (APPEND, CLEANUP_POLICY):
             values[setting] = f"{policy},{change.value}"
         elif (operation, setting) == (SUBTRACT, CLEANUP_POLICY):
-            removed = split_cleanup_policy(change.value)
-            values[setting] = ",".join(w for w in split_cleanup_policy(policy) if w not in removed)
+            removed_policies = split_cleanup_policy(change.value)
+            values[setting] = ",".join(
+                policy_name
+                for policy_name in split_cleanup_policy(policy)
+                if policy_name not in removed_policies
+            )
         else:
             raise invalid_value_error(
                 setting, change.value, f"use SET or DELETE, not operation {operation}"
             )
-    return values, deleted
+    return values, deleted_names
 
 
 def _resource_key(entry: Any) -> tuple[int, str]:

@@ -70,36 +70,46 @@ class LeaderElectionHandler:
                 f"the election type is {body.election_type}; use 0 (preferred) or 1"
             )
         results: list[tuple[str, PartitionResult]] = []
-        due: list[_Election] = []
-        for count, (name, number) in enumerate(self._requested_partitions(body), start=1):
+        due_elections: list[_Election] = []
+        for count, (name, partition_number) in enumerate(self._requested_partitions(body), start=1):
             topic = self._node_services.cluster.view.topic(name)
             partition = (
-                self._node_services.cluster.view.partition(topic.topic_id, number)
+                self._node_services.cluster.view.partition(topic.topic_id, partition_number)
                 if topic
                 else None
             )
             result = PartitionResult(
-                number, *self._result_before_election(partition, body.election_type)
+                partition_number, *self._result_before_election(partition, body.election_type)
             )
             if partition and result.error_code == ErrorCode.REQUEST_TIMED_OUT:
-                due.append((name, partition, result))
+                due_elections.append((name, partition, result))
             if body.topic_partitions or result.error_code != ErrorCode.ELECTION_NOT_NEEDED:
                 results.append((name, result))
             if count % ENTRIES_PER_TURN == 0:
                 await asyncio.sleep(0)
-        if due:
-            await self._run_elections(request, due)
+        if due_elections:
+            await self._run_elections(request, due_elections)
         topics = [
-            ReplicaElectionResult(name, [result for _, result in run])
-            for name, run in group_by(results, lambda each: each[0]).items()
+            ReplicaElectionResult(name, [result for _, result in topic_results])
+            for name, topic_results in group_by(
+                results, lambda topic_and_result: topic_and_result[0]
+            ).items()
         ]
         return ElectLeadersResponse(replica_election_results=topics)
 
     def _requested_partitions(self, body: ElectLeadersRequest) -> dict[tuple[str, int], None]:
         if body.topic_partitions is None:
             topics = self._node_services.cluster.view.topics()
-            return {(each.name, p.number): None for each in topics for p in each.partitions}
-        return {(each.topic, n): None for each in body.topic_partitions for n in each.partitions}
+            return {
+                (topic.name, partition.number): None
+                for topic in topics
+                for partition in topic.partitions
+            }
+        return {
+            (topic.topic, partition_number): None
+            for topic in body.topic_partitions
+            for partition_number in topic.partitions
+        }
 
     def _result_before_election(
         self, partition: Partition | None, election_type: int
@@ -118,9 +128,9 @@ class LeaderElectionHandler:
         return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
 
     async def _run_elections(
-        self, request: KafkaRequest[ElectLeadersRequest], due: list[_Election]
+        self, request: KafkaRequest[ElectLeadersRequest], due_elections: list[_Election]
     ) -> None:
-        """Move the leadership of each partition in `due` to its preferred leader.
+        """Move the leadership of each partition in `due_elections` to its preferred leader.
 
         The whole request counts as one change in the user's quota and in the audit log.
         """
@@ -132,24 +142,28 @@ class LeaderElectionHandler:
                 async with asyncio.timeout(timeout_ms / 1_000):
                     elections = [
                         partial(self._elect_preferred_leader, partition, result)
-                        for _, partition, result in due
+                        for _, partition, result in due_elections
                     ]
                     await gather_bounded(elections, ROUTINE_TRANSFERS_MAX)
         finally:
             audited_request = MovePartitionsRequest()
-            for name, partition, _ in due:
+            for name, partition, _ in due_elections:
                 nodes = [partition.preferred_leader]
                 audited_request.assignments.add(
                     topic=name, partition=partition.number, node_ids=nodes
                 )
-            codes = (ErrorCode(each.error_code).name for _, _, each in due if each.error_code)
+            codes = (
+                ErrorCode(partition_result.error_code).name
+                for _, _, partition_result in due_elections
+                if partition_result.error_code
+            )
             self._access.audit.record_change(request.call, audited_request, next(codes, "OK"))
 
     async def _elect_preferred_leader(self, partition: Partition, result: PartitionResult) -> None:
         await asyncio.sleep(0)
         try:
-            to = partition.topic_id, partition.number
-            await self._partition_leader_rpc.call(to, _LEADER_METHOD, Empty(), Empty)
+            partition_id = partition.topic_id, partition.number
+            await self._partition_leader_rpc.call(partition_id, _LEADER_METHOD, Empty(), Empty)
         except StreamlogError as error:
             with_error(result, error).error_code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
             return
@@ -157,14 +171,16 @@ class LeaderElectionHandler:
         result.error_message = None
         with suppress(TimeoutError):  # The client may describe the partition next.
             async with asyncio.timeout(ELECTION_WAIT_MS / 1_000):
-                while self._partition_leader_rpc.leader_of(to) != partition.preferred_leader:
+                while (
+                    self._partition_leader_rpc.leader_of(partition_id) != partition.preferred_leader
+                ):
                     await asyncio.sleep(POLL_S)
 
     async def _transfer_leadership(self, replica: Replica, _: Empty) -> Empty:
         """Transfer leadership to the preferred leader. This runs on the current leader."""
         if not await self._node_services.cluster.leadership.elect_preferred_leader(replica.group):
-            why = "the preferred leader is down, out of service, or has not caught up"
-            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, why)
+            error_message = "the preferred leader is down, out of service, or has not caught up"
+            raise StreamlogError(Reason.LEADER_NOT_AVAILABLE, error_message)
         return Empty()
 
 
@@ -177,8 +193,12 @@ def error_response(
     """
     topics = [
         ReplicaElectionResult(
-            each.topic, [with_error(PartitionResult(n), error) for n in each.partitions]
+            topic.topic,
+            [
+                with_error(PartitionResult(partition_number), error)
+                for partition_number in topic.partitions
+            ],
         )
-        for each in request.body.topic_partitions or ()
+        for topic in request.body.topic_partitions or ()
     ]
     return ElectLeadersResponse(0, kafka_error_code(error), topics)

@@ -31,22 +31,22 @@ async def await_elections(
     """
     host = parts.raft
     node_id = parts.settings.current.node_id
-    live = host.live_nodes()
+    live_node_ids = host.live_nodes()
     with suppress(TimeoutError):
         async with asyncio.timeout(wait_ms / 1_000):
-            partitions = (each for topic in topics for each in topic.partitions)
+            partitions = (partition for topic in topics for partition in topic.partitions)
             for count, partition in enumerate(partitions, start=1):
-                while not known_leader(host, node_id, partition.group_id, live):
+                while not known_leader(host, node_id, partition.group_id, live_node_ids):
                     if not _has_live_majority(parts, partition):
                         break
                     await asyncio.sleep(POLL_S)
-                    live = host.live_nodes()
+                    live_node_ids = host.live_nodes()
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
 
 def is_electing_first_leaders(
-    parts: KafkaNodeServices, topic: Topic, leaderless: list[Partition]
+    parts: KafkaNodeServices, topic: Topic, leaderless_partitions: list[Partition]
 ) -> bool:
     """Return whether a partition of a new topic is still electing its first leader.
 
@@ -56,8 +56,8 @@ def is_electing_first_leaders(
     """
     has_grown = topic.routing_epoch > 1
     return not has_grown and any(
-        _has_never_had_leader(parts, each) and _has_live_majority(parts, each)
-        for each in leaderless
+        _has_never_had_leader(parts, partition) and _has_live_majority(parts, partition)
+        for partition in leaderless_partitions
     )
 
 
@@ -78,5 +78,5 @@ def _has_live_majority(parts: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether the partition exists and has a majority of its replicas on live nodes."""
     if parts.cluster.view.topic_by_id(partition.topic_id) is None:
         return False
-    live = parts.raft.live_nodes()
-    return 2 * sum(node in live for node in partition.node_ids) > len(partition.replicas)
+    live_node_ids = parts.raft.live_nodes()
+    return 2 * sum(node in live_node_ids for node in partition.node_ids) > len(partition.replicas)

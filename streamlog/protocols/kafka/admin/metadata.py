@@ -70,11 +70,12 @@ def list_brokers(
     parts: KafkaNodeServices, listener: str, *, with_dead: bool = False
 ) -> list[BrokerEndpoint]:
     """Return the nodes that have this listener. Without `with_dead`, only live ones are included."""
-    live = parts.raft.live_nodes()
+    live_node_ids = parts.raft.live_nodes()
     return [
-        BrokerEndpoint(node.node_id, host_of(at), port_of(at), node.rack or None)
+        BrokerEndpoint(node.node_id, host_of(address), port_of(address), node.rack or None)
         for node in parts.cluster.view.nodes()
-        if (with_dead or node.node_id in live) and (at := dict(node.listeners).get(listener))
+        if (with_dead or node.node_id in live_node_ids)
+        and (address := dict(node.listeners).get(listener))
     ]
 
 
@@ -91,21 +92,21 @@ async def describe_cluster(
             else ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
             error_message="every node is a broker: give it as bootstrap.servers",
         )
-    live = parts.raft.live_nodes()
-    answer = DescribeClusterResponse(
+    live_node_ids = parts.raft.live_nodes()
+    response = DescribeClusterResponse(
         cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.current.node_id,
         brokers=[
-            DescribeClusterBroker(*each, is_fenced=each.node_id not in live)
-            for each in list_brokers(
+            DescribeClusterBroker(*broker, is_fenced=broker.node_id not in live_node_ids)
+            for broker in list_brokers(
                 parts, call.listener, with_dead=request.body.include_fenced_brokers
             )
         ],
     )
     if request.body.include_cluster_authorized_operations:
-        allowed = authorized_operations(view, call, ResourceType.CLUSTER)
-        answer.cluster_authorized_operations = allowed
-    return answer
+        operation_bits = authorized_operations(view, call, ResourceType.CLUSTER)
+        response.cluster_authorized_operations = operation_bits
+    return response
 
 
 def topics_visible_to_user(view: ClusterView, permit: Permit) -> list[Topic]:
@@ -115,7 +116,9 @@ def topics_visible_to_user(view: ClusterView, permit: Permit) -> list[Topic]:
     pattern would match them.
     """
     return [
-        each for each in view.topics() if not is_internal(each.name) and permit.allows(each.name)
+        topic
+        for topic in view.topics()
+        if not is_internal(topic.name) and permit.allows(topic.name)
     ]
 
 
@@ -123,25 +126,27 @@ async def handle_metadata(
     parts: KafkaNodeServices, log_limit: LogRateLimiter, request: KafkaRequest[MetadataRequest]
 ) -> MetadataResponse:
     """Answer a Metadata request with the brokers and the requested topics, each listed only once."""
-    found = await _TopicLookup(parts, log_limit, request).find_topics()
-    topics = (each for each in found if isinstance(each, Topic))
+    topics_or_errors = await _TopicLookup(parts, log_limit, request).find_topics()
+    topics = (topic for topic in topics_or_errors if isinstance(topic, Topic))
     await await_elections(parts, topics, ELECTION_WAIT_MS)
     view = parts.cluster.view
     call = request.call
     describer = PartitionDescriber(parts, request.call.listener)
-    answer = MetadataResponse(
-        brokers=[MetadataResponseBroker(*each) for each in describer.brokers],
+    response = MetadataResponse(
+        brokers=[MetadataResponseBroker(*broker) for broker in describer.brokers],
         cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.current.node_id,
         topics=[
-            await describer.describe_topic(each, request) if isinstance(each, Topic) else each
-            for each in found
+            await describer.describe_topic(topic_or_error, request)
+            if isinstance(topic_or_error, Topic)
+            else topic_or_error
+            for topic_or_error in topics_or_errors
         ],
     )
     if request.body.include_cluster_authorized_operations:
-        allowed = authorized_operations(view, call, ResourceType.CLUSTER)
-        answer.cluster_authorized_operations = allowed
-    return answer
+        operation_bits = authorized_operations(view, call, ResourceType.CLUSTER)
+        response.cluster_authorized_operations = operation_bits
+    return response
 
 
 class _TopicLookup:
@@ -166,35 +171,38 @@ class _TopicLookup:
         permit = self._request.call.permit
         if body.topics is None or not (body.topics or self._request.version):
             return list(topics_visible_to_user(self._view, permit))
-        wanted = (t.name or "" if t.topic_id == NO_UUID else t.topic_id for t in body.topics)
-        found = []
-        for count, each in enumerate(dict.fromkeys(wanted), start=1):
-            found.append(await self._topic_or_error(each))
+        names_or_uuids = (
+            topic.name or "" if topic.topic_id == NO_UUID else topic.topic_id
+            for topic in body.topics
+        )
+        topics_or_errors = []
+        for count, name_or_uuid in enumerate(dict.fromkeys(names_or_uuids), start=1):
+            topics_or_errors.append(await self._topic_or_error(name_or_uuid))
             if count % ENTRIES_PER_TURN == 0:
                 await asyncio.sleep(0)
-        return found
+        return topics_or_errors
 
-    async def _topic_or_error(self, wanted: str | bytes) -> Topic | MetadataResponseTopic:
+    async def _topic_or_error(self, name_or_uuid: str | bytes) -> Topic | MetadataResponseTopic:
         permit = self._request.call.permit
         try:
-            if isinstance(wanted, bytes):
+            if isinstance(name_or_uuid, bytes):
                 # After a null name, Java's consumer (4.1) never asks for metadata again.
                 name = "" if self._request.client_software == "apache-kafka-java" else None
-                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, name, wanted)
-                if topic := topic_by_uuid(self._view, wanted):
+                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, name, name_or_uuid)
+                if topic := topic_by_uuid(self._view, name_or_uuid):
                     permit.require(topic.name)
             else:
-                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, wanted)
-                permit.require(wanted)
-                check_topic_name(wanted)
-                is_missing = not (self._view.topic(wanted) or is_internal(wanted))
+                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name_or_uuid)
+                permit.require(name_or_uuid)
+                check_topic_name(name_or_uuid)
+                is_missing = not (self._view.topic(name_or_uuid) or is_internal(name_or_uuid))
                 if is_missing and self._request.body.allow_auto_topic_creation:
                     if self._may_auto_create:
                         refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
-                        await self._auto_create_topic(wanted)
+                        await self._auto_create_topic(name_or_uuid)
                     else:
-                        self._log_topic_not_created(wanted)
-                topic = self._view.topic(wanted)
+                        self._log_topic_not_created(name_or_uuid)
+                topic = self._view.topic(name_or_uuid)
         except StreamlogError as error:
             topic, refusal.error_code = None, kafka_error_code(error)
         return topic or refusal
@@ -213,14 +221,18 @@ class _TopicLookup:
 
     async def _auto_create_topic(self, name: str) -> None:
         if (
-            left_ms := self._request_started_ms + AUTO_CREATE_MS_MAX - self._clock.monotonic_ms()
+            remaining_ms := self._request_started_ms
+            + AUTO_CREATE_MS_MAX
+            - self._clock.monotonic_ms()
         ) <= 0:
             return
-        wanted = pb.CreateTopicRequest(name=name)
+        create_request = pb.CreateTopicRequest(name=name)
         try:
             with suppress(TimeoutError):
-                async with asyncio.timeout(left_ms / 1_000):
-                    await self._request.call_native("CreateTopic", wanted, pb.CreateTopicResponse)
+                async with asyncio.timeout(remaining_ms / 1_000):
+                    await self._request.call_native(
+                        "CreateTopic", create_request, pb.CreateTopicResponse
+                    )
         except StreamlogError as error:
             if not (error.reason is Reason.TOPIC_EXISTS or error.reason.info.retriable):
                 raise
@@ -232,7 +244,7 @@ class PartitionDescriber:
     def __init__(self, parts: KafkaNodeServices, listener: str) -> None:
         self._node_services = parts
         self.brokers = list_brokers(parts, listener)
-        self._reachable_nodes = {each.node_id for each in self.brokers}
+        self._reachable_nodes = {broker.node_id for broker in self.brokers}
         self._live_nodes = parts.raft.live_nodes()
         self._visited_partition_count = 0
         self._encoded_partitions: dict[tuple[int, ...], bytes] = {}
@@ -265,45 +277,49 @@ class PartitionDescriber:
             self._node_services.cluster.view,
             await self.find_leaders(topic),
         )
-        encoded: list[Any] = []
+        encoded_partitions: list[Any] = []
         for partition, leader_id in leaders:
             await self._yield_to_event_loop_if_due()
-            encoded.append(self._encode_partition(partition, leader_id, request.version))
+            encoded_partitions.append(self._encode_partition(partition, leader_id, request.version))
         uuid = kafka_topic_uuid(view, topic.topic_id)
-        answer = MetadataResponseTopic(
-            error_code, topic.name, uuid, is_internal(topic.name), encoded
+        topic_response = MetadataResponseTopic(
+            error_code, topic.name, uuid, is_internal(topic.name), encoded_partitions
         )
         if request.body.include_topic_authorized_operations:
-            answer.topic_authorized_operations = authorized_operations(
+            topic_response.topic_authorized_operations = authorized_operations(
                 view, request.call, ResourceType.TOPIC, topic.name
             )
-        return answer
+        return topic_response
 
     def _encode_partition(self, partition: Partition, leader_id: int, version: int) -> bytes:
         """Encode a partition's entry for a Metadata response.
 
         Partitions with the same leader and replicas reuse one encoding, with only the number replaced.
         """
-        nodes = [each.node_id for each in partition.replicas]
-        alike = (leader_id, partition.group_id if partition.moving else 0, *nodes)
-        if (data := self._encoded_partitions.get(alike)) is None:
-            item = self.describe_partition(partition, leader_id)
-            data = self._encoded_partitions[alike] = encode_array_element(
-                item, MetadataResponse, version
+        node_ids = [replica.node_id for replica in partition.replicas]
+        cache_key = (leader_id, partition.group_id if partition.moving else 0, *node_ids)
+        if (encoded_partition := self._encoded_partitions.get(cache_key)) is None:
+            partition_response = self.describe_partition(partition, leader_id)
+            encoded_partition = self._encoded_partitions[cache_key] = encode_array_element(
+                partition_response, MetadataResponse, version
             )
-        return data[:2] + partition.number.to_bytes(4) + data[6:]
+        return encoded_partition[:2] + partition.number.to_bytes(4) + encoded_partition[6:]
 
     def describe_partition(self, partition: Partition, leader_id: int) -> MetadataResponsePartition:
         """Describe a partition. Replicas on live nodes are in sync, unless they are being added."""
         nodes = assigned_and_leaving_nodes(partition)
-        adding = nodes_being_added(partition)
-        in_sync = self._live_nodes.difference(adding) | {leader_id} if adding else self._live_nodes
+        nodes_to_add = nodes_being_added(partition)
+        in_sync_nodes = (
+            self._live_nodes.difference(nodes_to_add) | {leader_id}
+            if nodes_to_add
+            else self._live_nodes
+        )
         return MetadataResponsePartition(
             ErrorCode.LEADER_NOT_AVAILABLE if leader_id < 0 else ErrorCode.NONE,
             partition.number,
             leader_id,
             replica_nodes=nodes,
-            isr_nodes=[node for node in nodes if node in in_sync],
+            isr_nodes=[node for node in nodes if node in in_sync_nodes],
             offline_replicas=[node for node in nodes if node not in self._reachable_nodes],
         )
 

@@ -23,21 +23,23 @@ async def describe_quorum(
 
     Any node can answer. The request must name only partition 0 of `__cluster_metadata`.
     """
-    requested = [
-        (t.topic_name, p.partition_index) for t in request.body.topics for p in t.partitions
+    requested_partitions = [
+        (topic.topic_name, requested_partition.partition_index)
+        for topic in request.body.topics
+        for requested_partition in topic.partitions
     ]
-    if requested != [(METADATA_TOPIC, 0)]:
-        why = f"ask for partition 0 of {METADATA_TOPIC}, and for nothing else"
-        unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    if requested_partitions != [(METADATA_TOPIC, 0)]:
+        error_message = f"ask for partition 0 of {METADATA_TOPIC}, and for nothing else"
+        error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         return quorum.DescribeQuorumResponse(
             topics=[
-                quorum.TopicData(name, [quorum.PartitionData(number, unknown, why)])
-                for name, number in requested
+                quorum.TopicData(name, [quorum.PartitionData(number, error_code, error_message)])
+                for name, number in requested_partitions
             ]
         )
     partition = await _describe_metadata_partition(parts)
     listener = request.call.listener
-    voters = {each.replica_id for each in partition.current_voters}
+    voters = {voter.replica_id for voter in partition.current_voters}
     nodes = [
         quorum.Node(broker.node_id, [quorum.Listener(listener.upper(), broker.host, broker.port)])
         for broker in list_brokers(parts, listener, with_dead=True)
@@ -58,16 +60,16 @@ async def _describe_metadata_partition(parts: KafkaNodeServices) -> quorum.Parti
     group = host.groups.get(METADATA_GROUP)
     leader = known_leader(host, parts.settings.current.node_id, METADATA_GROUP)
     if group is None or leader is None:
-        why = "this node knows no leader of the metadata"
-        return quorum.PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, why, -1)
+        error_message = "this node knows no leader of the metadata"
+        return quorum.PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, error_message, -1)
     now_ms = parts.clock.wall_ms()
-    behind = await parts.cluster.await_metadata(offset)
+    lagging_node_ids = await parts.cluster.await_metadata(offset)
 
     def state(replica: Replica) -> quorum.ReplicaState:
         node_id: NodeId = replica.node_id
         node = parts.cluster.view.node(node_id)
         directory = node.directory_id.to_bytes(16) if node else bytes(16)
-        if node is None or node_id in behind:
+        if node is None or node_id in lagging_node_ids:
             end = group.replica_progress().get(replica.replica_id, -1)
             return quorum.ReplicaState(node_id, directory, end)
         return quorum.ReplicaState(node_id, directory, offset, now_ms, now_ms)
@@ -78,6 +80,6 @@ async def _describe_metadata_partition(parts: KafkaNodeServices) -> quorum.Parti
         leader_id=leader.node_id,
         leader_epoch=leader.term % _EPOCH_MODULUS,
         high_watermark=offset,
-        current_voters=[state(each) for each in members.replicas() if each in voters],
-        observers=[state(each) for each in members.replicas() if each not in voters],
+        current_voters=[state(replica) for replica in members.replicas() if replica in voters],
+        observers=[state(replica) for replica in members.replicas() if replica not in voters],
     )

@@ -26,7 +26,7 @@ LOG_DIR: Final = "/data"
 
 def assigned_and_leaving_nodes(partition: Partition) -> list[NodeId]:
     """Return the nodes assigned to a partition, followed by those that a reassignment is removing."""
-    return list({each.node_id: None for each in partition.replicas + partition.leaving})
+    return list({replica.node_id: None for replica in partition.replicas + partition.leaving})
 
 
 def nodes_being_added(partition: Partition) -> list[NodeId]:
@@ -35,19 +35,23 @@ def nodes_being_added(partition: Partition) -> list[NodeId]:
     This assumes that they are the most recently assigned nodes, because only the partition's leader knows
     how far each replica has caught up.
     """
-    placed = partition.placed_offsets
-    if not partition.moving or min(placed) == max(placed):
+    placed_offsets = partition.placed_offsets
+    if not partition.moving or min(placed_offsets) == max(placed_offsets):
         return []
-    return [node for node, at in zip(partition.node_ids, placed, strict=False) if at == max(placed)]
+    return [
+        node
+        for node, placed_offset in zip(partition.node_ids, placed_offsets, strict=False)
+        if placed_offset == max(placed_offsets)
+    ]
 
 
 def to_native_assignment(
     topic: str, partition: int, nodes: Sequence[int]
 ) -> pb.PartitionAssignment:
     """Build the gRPC API's `PartitionAssignment`. Raises INVALID_REQUEST for a negative id or number."""
-    if (lowest := min([partition, *nodes])) < 0:
+    if (lowest_number := min([partition, *nodes])) < 0:
         raise invalid_request_error(
-            f"an assignment names {lowest}; partitions and nodes are not negative"
+            f"an assignment names {lowest_number}; partitions and nodes are not negative"
         )
     return pb.PartitionAssignment(topic=topic, partition=partition, node_ids=nodes)
 
@@ -56,19 +60,31 @@ async def describe_log_dirs(
     request: KafkaRequest[dirs.DescribeLogDirsRequest],
 ) -> dirs.DescribeLogDirsResponse:
     """Describe the replicas on this node."""
-    call = pb.DescribeReplicasRequest()
-    named = request.body.topics
+    native_request = pb.DescribeReplicasRequest()
+    requested_topics = request.body.topics
     try:
-        response = await request.call_native("DescribeReplicas", call, pb.DescribeReplicasResponse)
+        response = await request.call_native(
+            "DescribeReplicas", native_request, pb.DescribeReplicasResponse
+        )
     except StreamlogError as error:
         return dirs.DescribeLogDirsResponse(error_code=kafka_error_code(error))
-    wanted = {(each.topic, number) for each in named or () for number in each.partitions}
-    shown = (r for r in response.replicas if named is None or (r.topic, r.partition) in wanted)
+    requested_partitions = {
+        (topic.topic, number) for topic in requested_topics or () for number in topic.partitions
+    }
+    matching_replicas = (
+        replica
+        for replica in response.replicas
+        if requested_topics is None or (replica.topic, replica.partition) in requested_partitions
+    )
     topics = [
         dirs.DescribeLogDirsTopic(
-            name, [dirs.DescribeLogDirsPartition(each.partition, each.size_bytes) for each in group]
+            name,
+            [
+                dirs.DescribeLogDirsPartition(replica.partition, replica.size_bytes)
+                for replica in group
+            ],
         )
-        for name, group in group_by(shown, lambda each: each.topic).items()
+        for name, group in group_by(matching_replicas, lambda replica: replica.topic).items()
     ]
     result = dirs.DescribeLogDirsResult(0, LOG_DIR, topics, usable_bytes=response.disk_free_bytes)
     return dirs.DescribeLogDirsResponse(results=[result])
@@ -79,18 +95,24 @@ async def list_reassignments(
 ) -> moves.ListPartitionReassignmentsResponse:
     """List the partition reassignments in progress, including those not started by a Kafka client."""
     state = parts.cluster.view.state
-    named = request.body.topics
+    requested_topics = request.body.topics
     assert state is not None
-    wanted = {(each.name, number) for each in named or () for number in each.partition_indexes}
-    by_topic = group_by(state.moving.values(), lambda each: state.topics[each.topic_id].name)
+    requested_partitions = {
+        (topic.name, number)
+        for topic in requested_topics or ()
+        for number in topic.partition_indexes
+    }
+    partitions_by_topic = group_by(
+        state.moving.values(), lambda partition: state.topics[partition.topic_id].name
+    )
     topics = [
-        moves.OngoingTopicReassignment(name, shown)
-        for name, group in by_topic.items()
+        moves.OngoingTopicReassignment(name, reassignments)
+        for name, group in partitions_by_topic.items()
         if (
-            shown := [
-                _describe_reassignment(p)
-                for p in group
-                if named is None or (name, p.number) in wanted
+            reassignments := [
+                _describe_reassignment(partition)
+                for partition in group
+                if requested_topics is None or (name, partition.number) in requested_partitions
             ]
         )
     ]
@@ -115,18 +137,22 @@ async def alter_reassignments(
     topics = []
     for topic in request.body.topics:
         results = []
-        for each in topic.partitions:
-            results.append(result := alter.ReassignablePartitionResponse(each.partition_index))
+        for partition in topic.partitions:
+            results.append(result := alter.ReassignablePartitionResponse(partition.partition_index))
             async with capture_error_in(result, ErrorCode.INVALID_REPLICA_ASSIGNMENT):
-                if each.replicas is None:
+                if partition.replicas is None:
                     raise invalid_request_error(
                         "a move cannot be cancelled: assign the former nodes again"
                     )
-                wanted = to_native_assignment(topic.name, each.partition_index, each.replicas)
+                assignment = to_native_assignment(
+                    topic.name, partition.partition_index, partition.replicas
+                )
                 if not request.body.allow_replication_factor_change:
-                    _check_same_replication_factor(parts, wanted)
-                call = pb.MovePartitionsRequest(assignments=[wanted])
-                await request.call_native("MovePartitions", call, pb.MovePartitionsResponse)
+                    _check_same_replication_factor(parts, assignment)
+                native_request = pb.MovePartitionsRequest(assignments=[assignment])
+                await request.call_native(
+                    "MovePartitions", native_request, pb.MovePartitionsResponse
+                )
         topics.append(alter.ReassignableTopicResponse(topic.name, results))
     return alter.AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.body.allow_replication_factor_change,
@@ -135,13 +161,15 @@ async def alter_reassignments(
 
 
 def _check_same_replication_factor(
-    parts: KafkaNodeServices, wanted: pb.PartitionAssignment
+    parts: KafkaNodeServices, assignment: pb.PartitionAssignment
 ) -> None:
-    topic = parts.cluster.view.topic(wanted.topic)
-    partition = parts.cluster.view.partition(topic.topic_id, wanted.partition) if topic else None
-    if partition and len(wanted.node_ids) != len(partition.replicas):
+    topic = parts.cluster.view.topic(assignment.topic)
+    partition = (
+        parts.cluster.view.partition(topic.topic_id, assignment.partition) if topic else None
+    )
+    if partition and len(assignment.node_ids) != len(partition.replicas):
         raise StreamlogError(
             Reason.INVALID_REPLICATION_FACTOR,
-            f"the assignment names {len(wanted.node_ids)} nodes, but the partition has"
+            f"the assignment names {len(assignment.node_ids)} nodes, but the partition has"
             f" {len(partition.replicas)} replicas and the request allows no change of that number",
         )

@@ -41,7 +41,10 @@ async def describe_topic_partitions(
     body = request.body
     call = request.call
     view = parts.cluster.view
-    names = {each.name for each in body.topics or topics_visible_to_user(view, call.permit)}
+    names = {
+        listed_topic.name
+        for listed_topic in body.topics or topics_visible_to_user(view, call.permit)
+    }
     cursor = body.cursor or Cursor()
     if cursor.partition_index < 0 or (
         body.cursor and body.topics and cursor.topic_name not in names
@@ -49,29 +52,31 @@ async def describe_topic_partitions(
         raise invalid_request_error(
             "the cursor must name a topic of the request, and a partition from 0 on"
         )
-    room = max(1, min(body.response_partition_limit, PARTITIONS_MAX))
-    response = DescribeTopicPartitionsResponse(topics=(described := list[_DescribedTopic]()))
+    remaining_count = max(1, min(body.response_partition_limit, PARTITIONS_MAX))
+    response = DescribeTopicPartitionsResponse(topics=(described_topics := list[_DescribedTopic]()))
     pages: list[Topic] = []
-    for name in sorted(each for each in names if each >= cursor.topic_name):
+    for name in sorted(topic_name for topic_name in names if topic_name >= cursor.topic_name):
         await asyncio.sleep(0)
         try:
             call.permit.require(name)
             check_topic_name(name)
             topic = find_topic(parts, call, name)
         except StreamlogError as error:
-            described.append(_DescribedTopic(kafka_error_code(error), name))
+            described_topics.append(_DescribedTopic(kafka_error_code(error), name))
             continue
-        first = cursor.partition_index if name == cursor.topic_name else 0
-        page = topic.partitions[first : first + room]
-        if room:
+        first_partition = cursor.partition_index if name == cursor.topic_name else 0
+        page = topic.partitions[first_partition : first_partition + remaining_count]
+        if remaining_count:
             pages.append(replace(topic, partitions=page))
-        room -= len(page)
-        if first + len(page) < len(topic.partitions):
-            response.next_cursor = Cursor(name, first + len(page))
+        remaining_count -= len(page)
+        if first_partition + len(page) < len(topic.partitions):
+            response.next_cursor = Cursor(name, first_partition + len(page))
             break
     await await_elections(parts, pages, ELECTION_WAIT_MS)
     describer = PartitionDescriber(parts, request.call.listener)
-    described += [await _describe_topic_page(parts, request, describer, each) for each in pages]
+    described_topics += [
+        await _describe_topic_page(parts, request, describer, topic_page) for topic_page in pages
+    ]
     return response
 
 
@@ -82,24 +87,26 @@ async def _describe_topic_page(
     partitions = []
     error_code, leaders = await describer.find_leaders(page)
     for partition, leader_id in leaders:
-        described = describer.describe_partition(partition, leader_id)
+        description = describer.describe_partition(partition, leader_id)
         partitions.append(
             DescribeTopicPartitionsResponsePartition(
                 partition_index=partition.number,
                 leader_id=leader_id,
-                replica_nodes=described.replica_nodes,
-                isr_nodes=described.isr_nodes,
+                replica_nodes=description.replica_nodes,
+                isr_nodes=description.isr_nodes,
                 eligible_leader_replicas=(),
                 last_known_elr=(),
-                offline_replicas=described.offline_replicas,
+                offline_replicas=description.offline_replicas,
             )
         )
-    allowed = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)
+    operation_bits = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)
     uuid = kafka_topic_uuid(view, page.topic_id)
-    return _DescribedTopic(error_code, page.name, uuid, is_internal(page.name), partitions, allowed)
+    return _DescribedTopic(
+        error_code, page.name, uuid, is_internal(page.name), partitions, operation_bits
+    )
 
 
 def error_response(request: _Request, error: StreamlogError) -> DescribeTopicPartitionsResponse:
     """Return a response in which every named topic has the error."""
-    topics = [_DescribedTopic(kafka_error_code(error), each.name) for each in request.body.topics]
+    topics = [_DescribedTopic(kafka_error_code(error), topic.name) for topic in request.body.topics]
     return DescribeTopicPartitionsResponse(topics=topics)

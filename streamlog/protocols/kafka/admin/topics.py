@@ -50,28 +50,36 @@ async def create_topics(
 ) -> create.CreateTopicsResponse:
     """Answer CreateTopics with each new topic's partition count, replication factor and settings."""
     results = []
-    for name, entries in group_by(request.body.topics, lambda each: each.name).items():
+    for name, entries in group_by(request.body.topics, lambda entry: entry.name).items():
         results.append(result := create.CreatableTopicResult(name))
         async with capture_error_in(result):
-            wanted = require_single_entry(name, entries)
-            call = _to_native_create_request(parts, wanted)
-            call.validate_only = request.body.validate_only
-            async with capture_error_in(result, _code_for_invalid_request(wanted.assignments)):
-                for each in sorted(wanted.assignments, key=lambda each: each.partition_index):
-                    call.assignments.append(
-                        to_native_assignment(name, each.partition_index, each.broker_ids)
+            requested_topic = require_single_entry(name, entries)
+            native_request = _to_native_create_request(parts, requested_topic)
+            native_request.validate_only = request.body.validate_only
+            async with capture_error_in(
+                result, _code_for_invalid_request(requested_topic.assignments)
+            ):
+                for assignment in sorted(
+                    requested_topic.assignments, key=lambda assignment: assignment.partition_index
+                ):
+                    native_request.assignments.append(
+                        to_native_assignment(
+                            name, assignment.partition_index, assignment.broker_ids
+                        )
                     )
-                topic = await _create_topic(request, call)
-                if not call.validate_only:
+                topic = await _create_topic(request, native_request)
+                if not native_request.validate_only:
                     result.topic_id = kafka_topic_uuid(parts.cluster.view, topic.topic_id)
                 result.num_partitions = len(topic.partitions)
-                result.replication_factor = factor = call.replication_factor
+                result.replication_factor = replication_factor = native_request.replication_factor
                 result.configs = [
-                    create.CreatableTopicConfigs(each.name, each.value, False, each.config_source)
-                    for each in topic_configs(call.config, factor)
+                    create.CreatableTopicConfigs(
+                        config.name, config.value, False, config.config_source
+                    )
+                    for config in topic_configs(native_request.config, replication_factor)
                 ]
-    changed = [each.name for each in results if not each.error_code]
-    await _wait_for_leaders_and_metadata(parts, changed, request.body.timeout_ms)
+    created_names = [topic_result.name for topic_result in results if not topic_result.error_code]
+    await _wait_for_leaders_and_metadata(parts, created_names, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
 
 
@@ -94,32 +102,35 @@ async def _create_topic(
 
 
 def _to_native_create_request(
-    parts: KafkaNodeServices, wanted: create.CreatableTopic
+    parts: KafkaNodeServices, requested_topic: create.CreatableTopic
 ) -> pb.CreateTopicRequest:
-    count = wanted.num_partitions
-    factor = wanted.replication_factor
-    if wanted.assignments:
-        if (count, factor) != (USE_DEFAULT, USE_DEFAULT):
+    partition_count = requested_topic.num_partitions
+    replication_factor = requested_topic.replication_factor
+    if requested_topic.assignments:
+        if (partition_count, replication_factor) != (USE_DEFAULT, USE_DEFAULT):
             raise invalid_request_error(
                 "with assignments, partitions and replication factor must be -1"
             )
-        count = len(wanted.assignments)
-        factor = len(wanted.assignments[0].broker_ids)
-    for what, value, reason in (
-        ("number of partitions", count, Reason.INVALID_PARTITION_COUNT),
-        ("replication factor", factor, Reason.INVALID_REPLICATION_FACTOR),
+        partition_count = len(requested_topic.assignments)
+        replication_factor = len(requested_topic.assignments[0].broker_ids)
+    for field_name, value, reason in (
+        ("number of partitions", partition_count, Reason.INVALID_PARTITION_COUNT),
+        ("replication factor", replication_factor, Reason.INVALID_REPLICATION_FACTOR),
     ):
         if value < 1 and value != USE_DEFAULT:
-            why = f"the {what} is {value}, it must be 1 or more, or -1 for the default"
-            raise StreamlogError(reason, why)
-    if factor == USE_DEFAULT:
-        factor = parts.cluster.operations.default_replication_factor
-    values = {each.name: each.value for each in wanted.configs}
+            error_message = (
+                f"the {field_name} is {value}, it must be 1 or more, or -1 for the default"
+            )
+            raise StreamlogError(reason, error_message)
+    if replication_factor == USE_DEFAULT:
+        replication_factor = parts.cluster.operations.default_replication_factor
+    values = {config.name: config.value for config in requested_topic.configs}
     return pb.CreateTopicRequest(
-        name=wanted.name,
-        partition_count=max(count, 0),
-        replication_factor=factor,
-        config=overrides_from_kafka_settings(values, factor) | kafka_prefixed_overrides(values),
+        name=requested_topic.name,
+        partition_count=max(partition_count, 0),
+        replication_factor=replication_factor,
+        config=overrides_from_kafka_settings(values, replication_factor)
+        | kafka_prefixed_overrides(values),
     )
 
 
@@ -128,23 +139,26 @@ async def create_partitions(
 ) -> grow.CreatePartitionsResponse:
     """Answer CreatePartitions by growing each topic to the requested total number of partitions."""
     results = []
-    for name, entries in group_by(request.body.topics, lambda each: each.name).items():
+    for name, entries in group_by(request.body.topics, lambda entry: entry.name).items():
         results.append(result := grow.CreatePartitionsTopicResult(name))
         async with capture_error_in(result, _code_for_invalid_request(entries[0].assignments)):
-            wanted = require_single_entry(name, entries)
+            requested_topic = require_single_entry(name, entries)
             topic = find_topic(parts, request.call, name)
-            assigned = enumerate(wanted.assignments or (), len(topic.partitions))
-            call = pb.AddPartitionsRequest(
+            numbered_assignments = enumerate(
+                requested_topic.assignments or (), len(topic.partitions)
+            )
+            native_request = pb.AddPartitionsRequest(
                 name=name,
-                partition_count=max(wanted.count, 0),
+                partition_count=max(requested_topic.count, 0),
                 assignments=[
-                    to_native_assignment(name, at, each.broker_ids) for at, each in assigned
+                    to_native_assignment(name, partition_number, assignment.broker_ids)
+                    for partition_number, assignment in numbered_assignments
                 ],
                 validate_only=request.body.validate_only,
             )
-            await request.call_native("AddPartitions", call, pb.AddPartitionsResponse)
-    changed = [each.name for each in results if not each.error_code]
-    await _wait_for_leaders_and_metadata(parts, changed, request.body.timeout_ms)
+            await request.call_native("AddPartitions", native_request, pb.AddPartitionsResponse)
+    changed_names = [topic_result.name for topic_result in results if not topic_result.error_code]
+    await _wait_for_leaders_and_metadata(parts, changed_names, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
@@ -159,8 +173,10 @@ async def delete_topics(
     body = request.body
     view = parts.cluster.view
     results = []
-    named = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
-    for (name, uuid), entries in group_by(named, lambda each: (each.name, each.topic_id)).items():
+    requested_topics = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
+    for (name, uuid), entries in group_by(
+        requested_topics, lambda entry: (entry.name, entry.topic_id)
+    ).items():
         results.append(result := delete.DeletableTopicResult(name, uuid))
         async with capture_error_in(result):
             require_single_entry(name or uuid.hex(), entries)
@@ -168,19 +184,21 @@ async def delete_topics(
                 raise invalid_request_error("give a topic's name or its id, not both")
             if name:
                 topic = view.topic(name)
-                call = pb.DeleteTopicRequest(name=name)
+                native_request = pb.DeleteTopicRequest(name=name)
             elif topic := topic_by_uuid(view, uuid):
                 request.call.permit.require(topic.topic_id)
-                call = pb.DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id)
+                native_request = pb.DeleteTopicRequest(name=topic.name, topic_id=topic.topic_id)
             else:
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, "no topic has this id")
-            await request.call_native("DeleteTopic", call, pb.DeleteTopicResponse)
+            await request.call_native("DeleteTopic", native_request, pb.DeleteTopicResponse)
             if topic:
                 result.name, result.topic_id = topic.name, kafka_topic_uuid(view, topic.topic_id)
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
     await _wait_for_leaders_and_metadata(
-        parts, [each.name or "" for each in results if not each.error_code], 0
+        parts,
+        [topic_result.name or "" for topic_result in results if not topic_result.error_code],
+        0,
     )
     return delete.DeleteTopicsResponse(responses=results)
 
@@ -209,30 +227,41 @@ async def delete_records(
     """Answer DeleteRecords by deleting each partition's records before the requested offset."""
 
     async def trimmed(
-        name: str, wanted: trim.DeleteRecordsPartition
+        name: str, requested_partition: trim.DeleteRecordsPartition
     ) -> trim.DeleteRecordsPartitionResult:
         await asyncio.sleep(0)
-        number = wanted.partition_index
-        call = TrimPartitionsRequest()
+        partition_number = requested_partition.partition_index
+        native_request = TrimPartitionsRequest()
         try:
-            partition = find_partition_as_leader(parts, request.call, name, number)
+            partition = find_partition_as_leader(parts, request.call, name, partition_number)
             partition.first_offset()  # Raises while a new leader does not know the end.
-            before = partition.data_end if wanted.offset == END_OFFSET else wanted.offset
-            if not 0 <= before <= partition.data_end:
-                return trim.DeleteRecordsPartitionResult(number, -1, ErrorCode.OFFSET_OUT_OF_RANGE)
+            before_offset = (
+                partition.data_end
+                if requested_partition.offset == END_OFFSET
+                else requested_partition.offset
+            )
+            if not 0 <= before_offset <= partition.data_end:
+                return trim.DeleteRecordsPartitionResult(
+                    partition_number, -1, ErrorCode.OFFSET_OUT_OF_RANGE
+                )
             topic_id = partition.group.creation.topic_id
-            call.trims.add(topic_id=topic_id, partition=number, before_offset=before)
-            (done,) = (
-                await request.call_native("TrimPartitions", call, TrimPartitionsResponse)
+            native_request.trims.add(
+                topic_id=topic_id, partition=partition_number, before_offset=before_offset
+            )
+            (trim_result,) = (
+                await request.call_native("TrimPartitions", native_request, TrimPartitionsResponse)
             ).results
-            if done.HasField("error"):
-                raise StreamlogError(Reason[done.error.reason], done.error.message)
-            return trim.DeleteRecordsPartitionResult(number, await partition.data_start())
+            if trim_result.HasField("error"):
+                raise StreamlogError(Reason[trim_result.error.reason], trim_result.error.message)
+            return trim.DeleteRecordsPartitionResult(partition_number, await partition.data_start())
         except StreamlogError as error:
-            return trim.DeleteRecordsPartitionResult(number, -1, kafka_error_code(error))
+            return trim.DeleteRecordsPartitionResult(partition_number, -1, kafka_error_code(error))
 
     results = []
     for topic in request.body.topics:
-        partitions = [await trimmed(topic.name, each) for each in topic.partitions]
+        partitions = [
+            await trimmed(topic.name, requested_partition)
+            for requested_partition in topic.partitions
+        ]
         results.append(trim.DeleteRecordsTopicResult(topic.name, partitions))
     return trim.DeleteRecordsResponse(topics=results)

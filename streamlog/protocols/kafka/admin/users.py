@@ -44,16 +44,18 @@ async def describe_credentials(
         name: user for name, user in parts.cluster.view.policy.users.items() if user.credentials
     }
     results = []
-    named = Counter(each.name for each in request.body.users or ())
-    for name in named or sorted(users):
+    counts_by_name = Counter(requested_user.name for requested_user in request.body.users or ())
+    for name in counts_by_name or sorted(users):
         results.append(result := describe.DescribeUserScramCredentialsResult(name))
-        if named[name] > 1:
+        if counts_by_name[name] > 1:
             result.error_code = ErrorCode.DUPLICATE_RESOURCE
             result.error_message = "name it once"
         elif name in users:
             result.credential_infos = [
-                describe.CredentialInfo(_MECHANISM_NUMBERS[each.mechanism], each.iterations)
-                for each in users[name].credentials
+                describe.CredentialInfo(
+                    _MECHANISM_NUMBERS[credential.mechanism], credential.iterations
+                )
+                for credential in users[name].credentials
             ]
         else:
             result.error_code = ErrorCode.RESOURCE_NOT_FOUND
@@ -69,11 +71,11 @@ async def alter_credentials(
     Setting a credential for an unknown user creates that user. Deleting a user's last credential keeps
     the user, with its ACLs and API keys.
     """
-    every: list[_CredentialChange] = [*request.body.deletions, *request.body.upsertions]
+    all_changes: list[_CredentialChange] = [*request.body.deletions, *request.body.upsertions]
     results = []
-    for name, changes in group_by(every, lambda each: each.name).items():
+    for name, changes in group_by(all_changes, lambda change: change.name).items():
         results.append(result := alter.AlterUserScramCredentialsResult(name))
-        mechanisms = {each.mechanism for each in changes}
+        mechanisms = {change.mechanism for change in changes}
         if not mechanisms <= _MECHANISMS.keys():
             result.error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
             result.error_message = f"the mechanism must be {' or '.join(_MECHANISM_NUMBERS)}"
@@ -83,8 +85,10 @@ async def alter_credentials(
         else:
             async with capture_error_in(result, ErrorCode.UNACCEPTABLE_CREDENTIAL):
                 user = User(name, tuple(map(_to_credential, changes)))
-                call = AlterAccessRequest(put=entries_to_proto([user]), merge_credentials=True)
-                await request.call_native("AlterAccess", call, AlterAccessResponse)
+                native_request = AlterAccessRequest(
+                    put=entries_to_proto([user]), merge_credentials=True
+                )
+                await request.call_native("AlterAccess", native_request, AlterAccessResponse)
     return alter.AlterUserScramCredentialsResponse(results=results)
 
 
@@ -92,14 +96,14 @@ def _to_credential(change: _CredentialChange) -> scram.ScramCredential:
     mechanism = _MECHANISMS[change.mechanism]
     if isinstance(change, alter.ScramCredentialDeletion):
         return scram.ScramCredential(mechanism, 0)
-    salted = change.salted_password
-    size = hashlib.new(scram.MECHANISMS[mechanism]).digest_size
-    if len(salted) != size:
+    salted_password_hash = change.salted_password
+    digest_size = hashlib.new(scram.MECHANISMS[mechanism]).digest_size
+    if len(salted_password_hash) != digest_size:
         raise invalid_request_error(
-            f"the salted password has {len(salted)} bytes, it must have {size}"
+            f"the salted password has {len(salted_password_hash)} bytes, it must have {digest_size}"
         )
     credential = scram.credential_from_salted_password(
-        mechanism, salted, change.salt, change.iterations
+        mechanism, salted_password_hash, change.salt, change.iterations
     )
     check_entry(User(change.name, (credential,)))  # 0 iterations must not delete.
     return credential
@@ -113,17 +117,20 @@ async def describe_quotas(
     body = request.body
     entries = []
     assert state is not None
-    kinds = [each.entity_type for each in body.components]
-    if kinds != ["user"] and (kinds or body.strict):
+    entity_types = [component.entity_type for component in body.components]
+    if entity_types != ["user"] and (entity_types or body.strict):
         return quotas.DescribeClientQuotasResponse()
-    named = [
-        {_MATCH_EXACT: each.match, _MATCH_DEFAULT: ANY}.get(each.match_type)
-        for each in body.components
+    requested_users = [
+        {_MATCH_EXACT: component.match, _MATCH_DEFAULT: ANY}.get(component.match_type)
+        for component in body.components
     ]
     for quota in state.access.values():
-        if isinstance(quota, Quota) and all(name in (None, quota.user) for name in named):
+        if isinstance(quota, Quota) and all(name in (None, quota.user) for name in requested_users):
             entity = quotas.EntityData("user", None if quota.user == ANY else quota.user)
-            rates = ((key, quota.rates[ours]) for key, ours in _QUOTA_RATE_NAMES.items())
+            rates = (
+                (key, quota.rates[native_rate_name])
+                for key, native_rate_name in _QUOTA_RATE_NAMES.items()
+            )
             if values := [quotas.ValueData(key, rate) for key, rate in rates if rate]:
                 entries.append(quotas.EntryData([entity], values))
     return quotas.DescribeClientQuotasResponse(entries=entries)

@@ -52,9 +52,9 @@ async def list_groups(
 
     A client gets the full list by sending ListGroups to every node.
     """
-    states = {each.lower() for each in request.body.states_filter}
-    types = {each.lower() for each in request.body.types_filter}
-    listed: list[ListedGroup] = []
+    states = {state_name.lower() for state_name in request.body.states_filter}
+    types = {type_name.lower() for type_name in request.body.types_filter}
+    consumer_groups: list[ListedGroup] = []
     for coordinator in parts.consumer_groups.coordinators():
         if coordinator.group.role is not Role.LEADER:
             continue
@@ -62,15 +62,15 @@ async def list_groups(
             groups = await coordinator.read(lambda state: state.groups)
         except (ReplicationError, StreamlogError):
             return ListGroupsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-        listed += map(_to_listed_group, groups.values())
-    shown = [
-        each
-        for each in (*listed, *share_groups.list_groups(types))
-        if (not states or each.group_state.lower() in states)
-        and (not types or each.group_type in types)
-        and request.call.permit.allows(each.group_id)
+        consumer_groups += map(_to_listed_group, groups.values())
+    matching_groups = [
+        group
+        for group in (*consumer_groups, *share_groups.list_groups(types))
+        if (not states or group.group_state.lower() in states)
+        and (not types or group.group_type in types)
+        and request.call.permit.allows(group.group_id)
     ]
-    return ListGroupsResponse(groups=shown)
+    return ListGroupsResponse(groups=matching_groups)
 
 
 def _to_listed_group(group: Group) -> ListedGroup:
@@ -87,7 +87,9 @@ async def describe_groups(
 ) -> DescribeGroupsResponse:
     """Answer DescribeGroups. A group that the request names several times is described once."""
     names = map(GroupName, dict.fromkeys(request.body.groups))
-    return DescribeGroupsResponse(groups=[await _describe_group(parts, request, n) for n in names])
+    return DescribeGroupsResponse(
+        groups=[await _describe_group(parts, request, name) for name in names]
+    )
 
 
 async def _describe_group(
@@ -97,48 +99,53 @@ async def _describe_group(
     try:
         request.call.permit.require(name)
         group = await parts.native.group_coordinators.call(
-            name, lambda at: at.read(lambda state: state.groups.get(name))
+            name, lambda coordinator: coordinator.read(lambda state: state.groups.get(name))
         )
     except StreamlogError as error:
         return DescribedGroup(kafka_error_code(error, coordinator=True), group_id=name)
     if group is None and request.version >= NOT_FOUND_SINCE_VERSION:
-        why = f"no consumer group is named {name!r}"
-        return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, why, name, "Dead")
-    answer = (
+        error_message = f"no consumer group is named {name!r}"
+        return DescribedGroup(ErrorCode.GROUP_ID_NOT_FOUND, error_message, name, "Dead")
+    description = (
         _to_described_group(group) if group else DescribedGroup(group_id=name, group_state="Dead")
     )
     if request.body.include_authorized_operations:
         view = parts.cluster.view
         call = request.call
-        answer.authorized_operations = authorized_operations(view, call, ResourceType.GROUP, name)
-    return answer
+        description.authorized_operations = authorized_operations(
+            view, call, ResourceType.GROUP, name
+        )
+    return description
 
 
 def _to_described_group(group: Group) -> DescribedGroup:
     """Describe a group. Only a stable group reports its protocol, metadata and assignments."""
-    stable = group_phase(group) is GroupPhase.STABLE
+    is_stable = group_phase(group) is GroupPhase.STABLE
     members = []
     for member in group.members_in_join_order():
         info = member.info
-        embedded = (b"", b"")
-        if stable and group.protocol_type:
-            embedded = member.metadata_for_protocol(group.assignor), member.assignment
-        elif stable:
-            embedded = encode_classic_payloads(group, member)
+        metadata_and_assignment = (b"", b"")
+        if is_stable and group.protocol_type:
+            metadata_and_assignment = (
+                member.metadata_for_protocol(group.assignor),
+                member.assignment,
+            )
+        elif is_stable:
+            metadata_and_assignment = encode_classic_payloads(group, member)
         members.append(
             DescribedGroupMember(
                 info.member_id,
                 info.instance_id or None,
                 info.client_id,
                 info.client_host,
-                *embedded,
+                *metadata_and_assignment,
             )
         )
     return DescribedGroup(
         group_id=group.name,
-        group_state=(ClassicPhase.STABLE if stable else classic_phase(group)).value,
+        group_state=(ClassicPhase.STABLE if is_stable else classic_phase(group)).value,
         protocol_type=_to_listed_group(group).protocol_type,
-        protocol_data=group.assignor if stable else "",
+        protocol_data=group.assignor if is_stable else "",
         members=members,
     )
 

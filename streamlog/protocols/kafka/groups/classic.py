@@ -110,23 +110,23 @@ class ClassicGroupHandler:
     ) -> JoinGroupResponse:
         body = request.body
         info = self._member_info(request)
-        waits = coordinator.leader_state().classic_waiters
+        waiters = coordinator.leader_state().classic_waiters
         name = GroupName(body.group_id)
         command = ClassicJoin(
             name,
             info,
             body.protocol_type,
-            tuple(each.name for each in body.protocols),
-            tuple(each.metadata for each in body.protocols),
+            tuple(protocol.name for protocol in body.protocols),
+            tuple(protocol.metadata for protocol in body.protocols),
             self._node_services.consumer_groups.catalogs.current(),
             self._node_services.clock.wall_ms(),
-            is_new=not body.member_id or waits.take_pending_member_id(name, info.member_id),
+            is_new=not body.member_id or waiters.take_pending_member_id(name, info.member_id),
             reason=to_printable(body.reason or ""),
             user=request.call.principal.user,
         )
         if request.version >= 4 and not body.member_id and not info.instance_id:
             check_join(coordinator.state, command)
-            waits.add_pending_member_id(name, info.member_id)
+            waiters.add_pending_member_id(name, info.member_id)
             return JoinGroupResponse(0, ErrorCode.MEMBER_ID_REQUIRED, member_id=info.member_id)
         return _join_response(
             *await classic.join(coordinator, command), info.member_id, request.version
@@ -159,13 +159,17 @@ class ClassicGroupHandler:
         caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
-        sent = tuple(
+        assignments = tuple(
             decode_assignments(
                 body.assignments, self._node_services.consumer_groups.catalogs.current()
             )
         )
-        command = ClassicSync(caller, sent, body.protocol_type or "", body.protocol_name or "")
-        group = await self._call_coordinator(caller.group, lambda at: classic.sync(at, command))
+        command = ClassicSync(
+            caller, assignments, body.protocol_type or "", body.protocol_name or ""
+        )
+        group = await self._call_coordinator(
+            caller.group, lambda coordinator: classic.sync(coordinator, command)
+        )
         assignment = group.members[caller.member_id].assignment
         return SyncGroupResponse(0, 0, group.protocol_type, group.assignor, assignment)
 
@@ -175,42 +179,44 @@ class ClassicGroupHandler:
         caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
-        await self._call_coordinator(caller.group, lambda at: classic.heartbeat(at, caller))
+        await self._call_coordinator(
+            caller.group, lambda coordinator: classic.heartbeat(coordinator, caller)
+        )
         return HeartbeatResponse()
 
     async def leave(self, request: KafkaRequest[LeaveGroupRequest]) -> LeaveGroupResponse:
         """Handle LeaveGroup, which removes one member, or several in version 3 and later."""
         body = request.body
         if request.version < 3:
-            one = await self._remove_member(body.group_id, MemberIdentity(body.member_id))
-            return LeaveGroupResponse(error_code=one.error_code)
+            member_result = await self._remove_member(body.group_id, MemberIdentity(body.member_id))
+            return LeaveGroupResponse(error_code=member_result.error_code)
         return LeaveGroupResponse(
-            members=[await self._remove_member(body.group_id, m) for m in body.members]
+            members=[await self._remove_member(body.group_id, member) for member in body.members]
         )
 
-    async def _remove_member(self, name: str, member: MemberIdentity) -> MemberResponse:
-        caller = build_classic_caller(name, member.member_id, member.group_instance_id)
-        answer = MemberResponse(member.member_id, member.group_instance_id)
+    async def _remove_member(self, group_name: str, member: MemberIdentity) -> MemberResponse:
+        caller = build_classic_caller(group_name, member.member_id, member.group_instance_id)
+        response = MemberResponse(member.member_id, member.group_instance_id)
 
-        async def leave(at: GroupCoordinator) -> None:
-            group = at.state.groups.get(caller.group)
+        async def leave(coordinator: GroupCoordinator) -> None:
+            group = coordinator.state.groups.get(caller.group)
             now_ms = self._node_services.clock.wall_ms()
             if group is not None and group.members and not group.protocol_type:
                 # Kafka's admin clients remove members of any kind this way.
                 member_id = caller.member_id or group.instances.get(caller.instance_id, NO_MEMBER)
-                await at.execute(Leave(caller.group, member_id, now_ms))
-            elif not at.leader_state().classic_waiters.take_pending_member_id(
+                await coordinator.execute(Leave(caller.group, member_id, now_ms))
+            elif not coordinator.leader_state().classic_waiters.take_pending_member_id(
                 caller.group, caller.member_id
             ):
-                await at.execute(ClassicLeave(caller, now_ms))
+                await coordinator.execute(ClassicLeave(caller, now_ms))
 
         try:
-            await self._call_coordinator(name, leave)
+            await self._call_coordinator(group_name, leave)
         except StreamlogError as error:
             if error.reason not in (Reason.UNKNOWN_MEMBER, Reason.INSTANCE_ID_IN_USE):
                 raise
-            answer.error_code = kafka_error_code(error)
-        return answer
+            response.error_code = kafka_error_code(error)
+        return response
 
     def join_error_response(
         self, request: KafkaRequest[JoinGroupRequest], error: StreamlogError
@@ -243,9 +249,9 @@ class ClassicGroupHandler:
 
 
 def _join_response(
-    group: Group, replaced: MemberId, member_id: MemberId, version: int
+    group: Group, replaced_member_id: MemberId, member_id: MemberId, version: int
 ) -> JoinGroupResponse:
-    answer = JoinGroupResponse(
+    response = JoinGroupResponse(
         generation_id=group.members[member_id].epoch,
         protocol_type=group.protocol_type,
         protocol_name=group.assignor,
@@ -253,21 +259,21 @@ def _join_response(
         member_id=member_id,
     )
     if member_id != group.leader:
-        return answer
+        return response
     # A static leader that rejoins must not assign (KIP-814). Older clients are answered as followers.
-    answer.skip_assignment = classic_phase(group) is ClassicPhase.STABLE
-    if answer.skip_assignment and version < 9:
-        answer.leader = replaced
+    response.skip_assignment = classic_phase(group) is ClassicPhase.STABLE
+    if response.skip_assignment and version < 9:
+        response.leader = replaced_member_id
     else:
-        answer.members = [
+        response.members = [
             JoinGroupResponseMember(
-                m.info.member_id,
-                m.info.instance_id or None,
-                m.metadata_for_protocol(group.assignor),
+                member.info.member_id,
+                member.info.instance_id or None,
+                member.metadata_for_protocol(group.assignor),
             )
-            for m in group.members_in_join_order()
+            for member in group.members_in_join_order()
         ]
-    return answer
+    return response
 
 
 def to_printable(text: str) -> str:

@@ -58,7 +58,7 @@ async def describe_consumer_groups(
 
 async def _describe_group(parts: KafkaNodeServices, name: GroupName) -> DescribedGroup:
     group = await parts.native.group_coordinators.call(
-        name, lambda at: at.read(lambda state: require_group(state, name))
+        name, lambda coordinator: coordinator.read(lambda state: require_group(state, name))
     )
     if not group.assignor or group.protocol_type:
         raise StreamlogError(Reason.UNKNOWN_GROUP, f"group {name} is a classic group")
@@ -67,7 +67,9 @@ async def _describe_group(parts: KafkaNodeServices, name: GroupName) -> Describe
         group_state=group_phase(group).name.capitalize(),
         group_epoch=group.epoch,
         assignment_epoch=group.target_epoch,
-        assignor_name={ours: name for name, ours in ASSIGNORS.items()}[group.assignor],
+        assignor_name={native_name: kafka_name for kafka_name, native_name in ASSIGNORS.items()}[
+            group.assignor
+        ],
         members=[
             _describe_member(parts.cluster.view, member) for member in group.members_in_join_order()
         ],
@@ -96,9 +98,13 @@ def _to_assignment(view: ClusterView, partitions: Iterable[TopicPartition]) -> A
     return Assignment(
         [
             TopicPartitions(
-                kafka_topic_uuid(view, topic_id), topic.name, [p.partition for p in run]
+                kafka_topic_uuid(view, topic_id),
+                topic.name,
+                [partition.partition for partition in topic_partitions],
             )
-            for topic_id, run in groupby(sorted(partitions), lambda p: p.topic_id)
+            for topic_id, topic_partitions in groupby(
+                sorted(partitions), lambda partition: partition.topic_id
+            )
             if (topic := view.topic_by_id(topic_id)) is not None
         ]
     )

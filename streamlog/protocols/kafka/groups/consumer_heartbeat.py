@@ -113,9 +113,9 @@ class ConsumerHeartbeatHandler:
         _validate_heartbeat(body)
         if request.version == 0 and body.member_epoch == JOIN_EPOCH and not body.member_id:
             body.member_id = f"{self._node_services.random.getrandbits(128):032x}"
-        work = self._leave_group if body.member_epoch < JOIN_EPOCH else self._join_or_heartbeat
+        handler = self._leave_group if body.member_epoch < JOIN_EPOCH else self._join_or_heartbeat
         return await self._node_services.native.group_coordinators.call(
-            body.group_id, lambda at: work(at, request)
+            body.group_id, lambda coordinator: handler(coordinator, request)
         )
 
     def error_response(
@@ -166,10 +166,10 @@ class ConsumerHeartbeatHandler:
             member = await _find_member(coordinator, body)
             info = member.info
             poller = member.poller or Poller()
-        names = body.subscribed_topic_names
+        topic_names = body.subscribed_topic_names
         pattern = body.subscribed_topic_regex
-        wanted = Subscription.of(
-            *(poller.subscription.topics if names is None else names),
+        requested_subscription = Subscription.of(
+            *(poller.subscription.topics if topic_names is None else topic_names),
             pattern=poller.subscription.pattern if pattern is None else pattern,
         )
         timeout_ms = body.rebalance_timeout_ms
@@ -177,46 +177,66 @@ class ConsumerHeartbeatHandler:
         catalog = parts.consumer_groups.catalogs.current()
         info = replace(
             info,
-            subscription=self._resolve_readable_topics(wanted, catalog, request.call.permit),
+            subscription=self._resolve_readable_topics(
+                requested_subscription, catalog, request.call.permit
+            ),
             assignor=ASSIGNORS.get(body.server_assignor or "", info.assignor),
             session_timeout_ms=parts.settings.current.groups_consumer_session_timeout_ms,
             rebalance_timeout_ms=min(
                 max(timeout_ms, REBALANCE_TIMEOUT_MS_MIN), REBALANCE_TIMEOUT_MS_MAX
             ),
         )
-        name = GroupName(body.group_id)
+        group_name = GroupName(body.group_id)
         epoch = Epoch(body.member_epoch)
-        owned = self._owned_partitions(body)
+        owned_partitions = self._owned_partitions(body)
         now_ms = parts.clock.wall_ms()
         user = request.call.principal.user
-        polled = await coordinator.poll(
+        poll_result = await coordinator.poll(
             PollingHeartbeat(
-                name, info, wanted, catalog, now_ms, epoch, owned, poller.epoch, user=user
+                group_name,
+                info,
+                requested_subscription,
+                catalog,
+                now_ms,
+                epoch,
+                owned_partitions,
+                poller.epoch,
+                user=user,
             )
         )
-        is_known = polled.is_reconciled and polled.member_epoch == epoch and owned is None
+        is_assignment_known = (
+            poll_result.is_reconciled
+            and poll_result.member_epoch == epoch
+            and owned_partitions is None
+        )
         return ConsumerGroupHeartbeatResponse(
             member_id=body.member_id,
-            member_epoch=polled.member_epoch,
-            heartbeat_interval_ms=_next_heartbeat_interval_ms(polled, info),
-            assignment=None if is_known else self._to_assignment(polled),
+            member_epoch=poll_result.member_epoch,
+            heartbeat_interval_ms=_next_heartbeat_interval_ms(poll_result, info),
+            assignment=None if is_assignment_known else self._to_assignment(poll_result),
         )
 
     def _resolve_readable_topics(
-        self, wanted: Subscription, catalog: TopicCatalog, permit: Permit
+        self, requested_subscription: Subscription, catalog: TopicCatalog, permit: Permit
     ) -> Subscription:
         """Resolve a subscription to topic names. A pattern matches only topics that the user may read."""
-        for name in wanted.topics:
+        for name in requested_subscription.topics:
             permit.require(name)
-        matches = self._topics_matching(wanted.pattern, catalog) if wanted.pattern else ()
-        found = Subscription.of(*wanted.topics, *filter(permit.allows, matches))
-        if len(found.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
+        matches = (
+            self._topics_matching(requested_subscription.pattern, catalog)
+            if requested_subscription.pattern
+            else ()
+        )
+        resolved_subscription = Subscription.of(
+            *requested_subscription.topics, *filter(permit.allows, matches)
+        )
+        if len(resolved_subscription.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
             raise StreamlogError(
                 Reason.TOO_MANY_TOPICS,
-                f"the subscription matches {len(found.topics)} topics, at most"
+                f"the subscription matches {len(resolved_subscription.topics)} topics, at most"
                 f" {TOPICS_PER_SUBSCRIPTION_MAX} are allowed: divide them among several consumers",
             )
-        return found
+        return resolved_subscription
 
     def _topics_matching(self, text: str, catalog: TopicCatalog) -> list[str]:
         if (
@@ -236,20 +256,23 @@ class ConsumerHeartbeatHandler:
         if body.topic_partitions is None:
             return None
         return frozenset(
-            TopicPartition(TopicId(topic_id), PartitionNumber(number))
-            for each in body.topic_partitions
-            if (topic_id := native_topic_id(self._node_services.cluster.view, each.topic_id))
+            TopicPartition(TopicId(topic_id), PartitionNumber(partition_number))
+            for topic in body.topic_partitions
+            if (topic_id := native_topic_id(self._node_services.cluster.view, topic.topic_id))
             is not None
-            for number in each.partitions
+            for partition_number in topic.partitions
         )
 
-    def _to_assignment(self, polled: PollResult) -> Assignment:
+    def _to_assignment(self, poll_result: PollResult) -> Assignment:
         view = self._node_services.cluster.view
-        runs = groupby(polled.assigned, lambda p: p.topic_id)
+        partitions_by_topic = groupby(poll_result.assigned, lambda partition: partition.topic_id)
         return Assignment(
             [
-                TopicPartitions(kafka_topic_uuid(view, key), [p.partition for p in run])
-                for key, run in runs
+                TopicPartitions(
+                    kafka_topic_uuid(view, topic_id),
+                    [partition.partition for partition in topic_partitions],
+                )
+                for topic_id, topic_partitions in partitions_by_topic
             ]
         )
 
@@ -309,7 +332,7 @@ def _new_member_info(request: HeartbeatRequest) -> MemberInfo:
     return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
 
 
-def _next_heartbeat_interval_ms(polled: PollResult, info: MemberInfo) -> int:
-    least_ms = SETTLED_INTERVAL_MS if polled.is_reconciled else UNSETTLED_INTERVAL_MS
-    wanted_ms = max(least_ms, INTERVAL_MS_PER_MEMBER * polled.member_count)
-    return min(wanted_ms, heartbeat_interval_ms(info.session_timeout_ms))
+def _next_heartbeat_interval_ms(poll_result: PollResult, info: MemberInfo) -> int:
+    min_interval_ms = SETTLED_INTERVAL_MS if poll_result.is_reconciled else UNSETTLED_INTERVAL_MS
+    interval_ms = max(min_interval_ms, INTERVAL_MS_PER_MEMBER * poll_result.member_count)
+    return min(interval_ms, heartbeat_interval_ms(info.session_timeout_ms))

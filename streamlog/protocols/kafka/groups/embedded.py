@@ -65,21 +65,25 @@ def decode_assignments(
     All assignments share one reader, so ELEMENTS_MAX limits their total size.
     """
     reader = KafkaMessageReader(b"")
-    for each in assignments:
-        reader.data = each.assignment
+    for member_assignment in assignments:
+        reader.data = member_assignment.assignment
         reader.position = len(_VERSION_PREFIX)
         try:
             topics = reader.read_message(ConsumerProtocolAssignment, 0).assigned_partitions
         except Malformed:
             topics = ()
         partitions = {
-            TopicPartition(view.topic_id, PartitionNumber(number))
+            TopicPartition(topic_view.topic_id, PartitionNumber(number))
             for topic in topics
-            if (view := catalog.by_name.get(topic.topic))
+            if (topic_view := catalog.by_name.get(topic.topic))
             for number in topic.partitions
-            if 0 <= number < view.partition_count
+            if 0 <= number < topic_view.partition_count
         }
-        yield ClassicAssignment(MemberId(each.member_id), each.assignment, (*sorted(partitions),))
+        yield ClassicAssignment(
+            MemberId(member_assignment.member_id),
+            member_assignment.assignment,
+            (*sorted(partitions),),
+        )
 
 
 def encode_classic_payloads(group: Group, member: Member) -> tuple[bytes, bytes]:
@@ -87,10 +91,12 @@ def encode_classic_payloads(group: Group, member: Member) -> tuple[bytes, bytes]
 
     Older tools need this format, because they know only DescribeGroups.
     """
-    numbers: dict[str, list[int]] = {}
-    for topic_id, number in sorted(member.owned):
-        if view := group.topics.get(topic_id):
-            numbers.setdefault(view.name, []).append(number)
-    assignment = ConsumerProtocolAssignment([AssignedTopic(*each) for each in numbers.items()])
+    partitions_by_topic: dict[str, list[int]] = {}
+    for topic_id, partition_number in sorted(member.owned):
+        if topic_view := group.topics.get(topic_id):
+            partitions_by_topic.setdefault(topic_view.name, []).append(partition_number)
+    assignment = ConsumerProtocolAssignment(
+        [AssignedTopic(*topic_entry) for topic_entry in partitions_by_topic.items()]
+    )
     subscription = ConsumerProtocolSubscription(member.info.subscription.topics)
     return encode(subscription, 0, _VERSION_PREFIX), encode(assignment, 0, _VERSION_PREFIX)

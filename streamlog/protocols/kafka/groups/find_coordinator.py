@@ -31,9 +31,14 @@ async def find_coordinator(
         return FindCoordinatorResponse(
             coordinators=[await _find_coordinator_for_key(parts, request, key) for key in keys]
         )
-    one = await _find_coordinator_for_key(parts, request, request.body.key)
+    coordinator = await _find_coordinator_for_key(parts, request, request.body.key)
     return FindCoordinatorResponse(
-        0, one.error_code, one.error_message, one.node_id, one.host, one.port
+        0,
+        coordinator.error_code,
+        coordinator.error_message,
+        coordinator.node_id,
+        coordinator.host,
+        coordinator.port,
     )
 
 
@@ -45,21 +50,22 @@ async def _find_coordinator_for_key(
 
     await asyncio.sleep(0)  # A request may have thousands of keys.
     if (key_type := request.body.key_type) not in (_GROUP_KEY_TYPE, _TRANSACTION_KEY_TYPE):
-        why = f"key type {key_type} is not supported: use 0 (group) or 1 (transaction)"
-        return nobody(ErrorCode.INVALID_REQUEST, why)
+        error_message = f"key type {key_type} is not supported: use 0 (group) or 1 (transaction)"
+        return nobody(ErrorCode.INVALID_REQUEST, error_message)
     try:
         if key_type == _TRANSACTION_KEY_TYPE:
             node_id, address = await _find_transaction_coordinator(parts, request.call, key)
         else:
-            found = await request.call_native(
+            native_response = await request.call_native(
                 "FindCoordinator", pb.FindCoordinatorRequest(group=key), pb.FindCoordinatorResponse
             )
-            node_id = found.leader_node_id
-            address = found.leader_address
+            node_id = native_response.leader_node_id
+            address = native_response.leader_address
     except StreamlogError as error:
-        later = error.reason.info.retriable
+        is_retriable = error.reason.info.retriable
         return nobody(
-            ErrorCode.COORDINATOR_NOT_AVAILABLE if later else kafka_error_code(error), error.message
+            ErrorCode.COORDINATOR_NOT_AVAILABLE if is_retriable else kafka_error_code(error),
+            error.message,
         )
     if not address:
         return nobody(

@@ -41,9 +41,14 @@ async def fetch_offsets(
     """
     body = request.body
     if request.version >= 8:
-        groups = {each.group_id: each for each in body.groups}.values()
+        requested_groups = {
+            requested_group.group_id: requested_group for requested_group in body.groups
+        }.values()
         return OffsetFetchResponse(
-            groups=[await _fetch_group_offsets(parts, request, each) for each in groups]
+            groups=[
+                await _fetch_group_offsets(parts, request, requested_group)
+                for requested_group in requested_groups
+            ]
         )
     # The older structures have other names and the same fields.
     requested_topics: Sequence[Any] | None = body.topics
@@ -61,42 +66,49 @@ async def _fetch_group_offsets(
 ) -> OffsetFetchResponseGroup:
     await asyncio.sleep(0)  # A request may have thousands of groups.
     name = GroupName(group.group_id)
-    version = parts.cluster.view.metadata_offset
-    numbers: dict[str, list[int]] = {}
+    metadata_offset = parts.cluster.view.metadata_offset
+    partitions_by_topic: dict[str, list[int]] = {}
     for topic in group.topics or ():
-        numbers.setdefault(topic.name, []).extend(topic.partition_indexes)
+        partitions_by_topic.setdefault(topic.name, []).extend(topic.partition_indexes)
 
     code = ErrorCode.NONE
     try:
         # This comes first, so the offsets read below include any transaction that has ended by then.
-        unstable = (
+        unstable_partitions = (
             await _partitions_with_unstable_offsets(parts, request, name)
             if request.body.require_stable
             else ()
         )
         if group.topics is None:
-            found = await _offsets_of_all_topics(parts, request, name)
+            results_by_topic = await _offsets_of_all_topics(parts, request, name)
         else:
-            found = await _offsets_of_named_topics(parts, request, name, numbers)
-        known = (
+            results_by_topic = await _offsets_of_named_topics(
+                parts, request, name, partitions_by_topic
+            )
+        stored_group = (
             await parts.native.group_coordinators.find_coordinator(name)
         ).coordinator.state.groups.get(name)
-        if known is not None:
-            if known.catalog_version > version:
+        if stored_group is not None:
+            if stored_group.catalog_version > metadata_offset:
                 raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
-            _add_negative_offsets(parts, request, known, found, of_all=group.topics is None)
-        _mark_offsets_unstable(parts, request, unstable, found, of_all=group.topics is None)
+            _add_negative_offsets(
+                parts, request, stored_group, results_by_topic, of_all=group.topics is None
+            )
+        _mark_offsets_unstable(
+            parts, request, unstable_partitions, results_by_topic, of_all=group.topics is None
+        )
     except StreamlogError as error:
         parts.counters.count_error("Kafka/OffsetFetch", error.reason.name)
         code = kafka_error_code(error, coordinator=True)
         if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:  # Some clients do not retry this code here.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         # Version 1 has no code for the group, and aiokafka reads none up to version 3.
-        reported = numbers if request.version <= 3 else {}
-        found = {
-            topic: [_no_offset_result(n, code) for n in each] for topic, each in reported.items()
+        reported_partitions = partitions_by_topic if request.version <= 3 else {}
+        results_by_topic = {
+            topic: [_no_offset_result(number, code) for number in partition_numbers]
+            for topic, partition_numbers in reported_partitions.items()
         }
-    topics = [OffsetFetchResponseTopics(*each) for each in found.items()]
+    topics = [OffsetFetchResponseTopics(*topic_entry) for topic_entry in results_by_topic.items()]
     return OffsetFetchResponseGroup(name, topics, code)
 
 
@@ -106,97 +118,120 @@ async def _partitions_with_unstable_offsets(
     """Return the partitions whose offset an open transaction may still change."""
     require_permission(request.call, DESCRIBE_GROUP, name)
     routing = parts.native.group_coordinators
-    group = await routing.call(name, lambda at: at.read(lambda state: state.groups.get(name)))
+    group = await routing.call(
+        name, lambda coordinator: coordinator.read(lambda state: state.groups.get(name))
+    )
     return sorted(group.partitions_in_open_transactions()) if group is not None else []
 
 
 def _mark_offsets_unstable(
     parts: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
-    unstable: Sequence[TopicPartition],
-    found: _ResultsByTopic,
+    unstable_partitions: Sequence[TopicPartition],
+    results_by_topic: _ResultsByTopic,
     *,
     of_all: bool,
 ) -> None:
     """Set UNSTABLE_OFFSET_COMMIT for these partitions, which makes a consumer ask again."""
-    waiting: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
-    for topic_id, number in unstable:
+    unstable_results_by_topic: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
+    for topic_id, partition_number in unstable_partitions:
         topic = parts.cluster.view.topic_by_id(topic_id)
-        if topic and (of_all or topic.name in found) and request.call.permit.allows(topic.name):
-            answer = _no_offset_result(number, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-            waiting.setdefault(topic.name, {})[number] = answer
-    for name, answers in waiting.items():
-        _replace_partition_results(found, name, answers, of_all=of_all)
+        if (
+            topic
+            and (of_all or topic.name in results_by_topic)
+            and request.call.permit.allows(topic.name)
+        ):
+            result = _no_offset_result(partition_number, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+            unstable_results_by_topic.setdefault(topic.name, {})[partition_number] = result
+    for name, new_results in unstable_results_by_topic.items():
+        _replace_partition_results(results_by_topic, name, new_results, of_all=of_all)
 
 
 def _replace_partition_results(
-    found: _ResultsByTopic,
+    results_by_topic: _ResultsByTopic,
     topic: str,
-    answers: dict[int, OffsetFetchResponsePartitions],
+    new_results: dict[int, OffsetFetchResponsePartitions],
     *,
     of_all: bool,
 ) -> None:
-    """Replace a topic's per-partition results in `found` with those in `answers`.
+    """Replace a topic's per-partition results in `results_by_topic` with those in `new_results`.
 
-    Partitions that are not in `found` yet are added only if the client asked for all topics (`of_all`).
+    Partitions that are not in `results_by_topic` yet are added only if the client asked for all topics (`of_all`).
     """
-    reported = {each.partition_index: each for each in found.get(topic, ())}
-    merged = reported | answers
-    found[topic] = [merged[number] for number in (merged if of_all else reported)]
+    existing_results = {
+        result.partition_index: result for result in results_by_topic.get(topic, ())
+    }
+    merged_results = existing_results | new_results
+    results_by_topic[topic] = [
+        merged_results[number] for number in (merged_results if of_all else existing_results)
+    ]
 
 
 def _add_negative_offsets(
     parts: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
     group: Group,
-    found: _ResultsByTopic,
+    results_by_topic: _ResultsByTopic,
     *,
     of_all: bool,
 ) -> None:
-    """Add to `found` the negative offsets that Kafka clients have committed for the group.
+    """Add to `results_by_topic` the negative offsets that Kafka clients have committed for the group.
 
     The other results come from the native FetchOffsets call, which omits negative offsets.
     """
     for topic_id, commits in group.commits.items():
         topic = parts.cluster.view.topic_by_id(topic_id)
-        if topic is None or not (of_all or topic.name in found):
+        if topic is None or not (of_all or topic.name in results_by_topic):
             continue
-        negative = {
-            int(number): OffsetFetchResponsePartitions(number, offset, metadata=each.metadata)
-            for number, each in commits.items()
-            if (offset := each.negative_offset)
+        negative_results = {
+            int(number): OffsetFetchResponsePartitions(number, offset, metadata=commit.metadata)
+            for number, commit in commits.items()
+            if (offset := commit.negative_offset)
         }
-        if negative and request.call.permit.allows(topic.name):
-            _replace_partition_results(found, topic.name, negative, of_all=of_all)
+        if negative_results and request.call.permit.allows(topic.name):
+            _replace_partition_results(
+                results_by_topic, topic.name, negative_results, of_all=of_all
+            )
 
 
 async def _offsets_of_all_topics(
     parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest], name: str
 ) -> _ResultsByTopic:
-    found: _ResultsByTopic = {}
-    for (topic_id, _), offset in (await _read_committed_offsets(request, name, [])).items():
+    results_by_topic: _ResultsByTopic = {}
+    for (topic_id, _), result in (await _read_committed_offsets(request, name, [])).items():
         if topic := parts.cluster.view.topic_by_id(topic_id):
-            found.setdefault(topic.name, []).append(offset)
-    return found
+            results_by_topic.setdefault(topic.name, []).append(result)
+    return results_by_topic
 
 
 async def _offsets_of_named_topics(
     parts: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
     name: str,
-    numbers: dict[str, list[int]],
+    partitions_by_topic: dict[str, list[int]],
 ) -> _ResultsByTopic:
-    found = {t: find_partitions(parts, request.call, t, each) for t, each in numbers.items()}
-    known = [p for each in found.values() for p in each.values() if isinstance(p, TopicPartition)]
-    committed = await _read_committed_offsets(request, name, known)
+    lookups_by_topic = {
+        topic: find_partitions(parts, request.call, topic, partition_numbers)
+        for topic, partition_numbers in partitions_by_topic.items()
+    }
+    known_partitions = [
+        partition
+        for lookups in lookups_by_topic.values()
+        for partition in lookups.values()
+        if isinstance(partition, TopicPartition)
+    ]
+    committed_offsets = await _read_committed_offsets(request, name, known_partitions)
 
     def answer(number: int, partition: TopicPartition | ErrorCode) -> OffsetFetchResponsePartitions:
         if isinstance(partition, TopicPartition):
-            return committed.get(partition) or _no_offset_result(number)
-        unknown = partition is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        return _no_offset_result(number, ErrorCode.NONE if unknown else partition)
+            return committed_offsets.get(partition) or _no_offset_result(number)
+        is_unknown = partition is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        return _no_offset_result(number, ErrorCode.NONE if is_unknown else partition)
 
-    return {topic: [answer(*pair) for pair in each.items()] for topic, each in found.items()}
+    return {
+        topic: [answer(*lookup) for lookup in lookups.items()]
+        for topic, lookups in lookups_by_topic.items()
+    }
 
 
 async def _read_committed_offsets(
@@ -204,15 +239,15 @@ async def _read_committed_offsets(
 ) -> dict[tuple[int, int], OffsetFetchResponsePartitions]:
     """Return the committed offsets of these partitions, or of all if the list is empty."""
     native_request = pb.FetchOffsetsRequest(group=name, partitions=partitions_to_proto(partitions))
-    found = {}
+    results_by_partition = {}
     while True:
         page = await request.call_native("FetchOffsets", native_request, pb.FetchOffsetsResponse)
-        for each in page.offsets:
-            found[each.topic_id, each.partition] = OffsetFetchResponsePartitions(
-                each.partition, each.offset, metadata=each.metadata
+        for commit in page.offsets:
+            results_by_partition[commit.topic_id, commit.partition] = OffsetFetchResponsePartitions(
+                commit.partition, commit.offset, metadata=commit.metadata
             )
         if not page.next_page_token:
-            return found
+            return results_by_partition
         native_request.page_token = page.next_page_token
 
 

@@ -72,28 +72,28 @@ async def commit_offsets(
 
     If the request names a partition twice, the last offset counts.
     """
-    routed = await wait_for_loaded_coordinator(parts, request.body.group_id)
-    offsets, refused = parse_offsets(parts, request.call, request.body.topics)
+    located_coordinator = await wait_for_loaded_coordinator(parts, request.body.group_id)
+    offsets, errors_by_partition = parse_offsets(parts, request.call, request.body.topics)
     if not offsets:
-        return _commit_response(request.body, ErrorCode.NONE, refused)
+        return _commit_response(request.body, ErrorCode.NONE, errors_by_partition)
     user = request.call.principal.user
     outcome = "UNKNOWN"  # A cancelled request may still take effect.
     try:
         code, outcome = await _commit_at_coordinator(
-            parts, routed, request.body, tuple(offsets), user
+            parts, located_coordinator, request.body, tuple(offsets), user
         )
     finally:
         if request.body.generation_id_or_member_epoch < 0:
             committed_offsets = {
-                (topic.name, each.partition_index): each.committed_offset
+                (topic.name, partition.partition_index): partition.committed_offset
                 for topic in request.body.topics
-                for each in topic.partitions
-                if (topic.name, each.partition_index) not in refused
+                for partition in topic.partitions
+                if (topic.name, partition.partition_index) not in errors_by_partition
             }
             request.reset_audit.record_commit(
                 request.call, request.body.group_id, committed_offsets, outcome
             )
-    return _commit_response(request.body, code, refused)
+    return _commit_response(request.body, code, errors_by_partition)
 
 
 def parse_offsets(
@@ -103,25 +103,33 @@ def parse_offsets(
 ) -> tuple[list[OffsetToCommit], dict[tuple[str, int], ErrorCode]]:
     """Return the valid offsets of a commit request, and an error code for each rejected partition."""
     offsets: dict[TopicPartition, OffsetToCommit] = {}
-    refused: dict[tuple[str, int], ErrorCode] = {}
+    errors_by_partition: dict[tuple[str, int], ErrorCode] = {}
     for topic in topics:
-        named = {each.partition_index: each for each in topic.partitions}
-        for number, found in find_partitions(parts, call, topic.name, [*named]).items():
-            offset = named[number].committed_offset
-            metadata = named[number].committed_metadata or ""
-            if isinstance(found, ErrorCode):
-                refused[topic.name, number] = found
+        requests_by_partition = {
+            partition.partition_index: partition for partition in topic.partitions
+        }
+        for partition_number, partition_or_error in find_partitions(
+            parts, call, topic.name, [*requests_by_partition]
+        ).items():
+            offset = requests_by_partition[partition_number].committed_offset
+            metadata = requests_by_partition[partition_number].committed_metadata or ""
+            if isinstance(partition_or_error, ErrorCode):
+                errors_by_partition[topic.name, partition_number] = partition_or_error
             elif len(metadata.encode()) > METADATA_BYTES_MAX:
-                refused[topic.name, number] = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                errors_by_partition[topic.name, partition_number] = (
+                    ErrorCode.OFFSET_METADATA_TOO_LARGE
+                )
             else:
                 term = min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
                 position = CommittedOffset(max(offset, 0))
-                offsets[found] = OffsetToCommit(found, position, term, metadata)
-    return list(offsets.values()), refused
+                offsets[partition_or_error] = OffsetToCommit(
+                    partition_or_error, position, term, metadata
+                )
+    return list(offsets.values()), errors_by_partition
 
 
 async def wait_for_loaded_coordinator(
-    parts: KafkaNodeServices, name: str
+    parts: KafkaNodeServices, group_name: str
 ) -> LocatedCoordinator[GroupCoordinator]:
     """Find a group's coordinator, and wait while a newly elected one loads its state.
 
@@ -130,15 +138,17 @@ async def wait_for_loaded_coordinator(
     """
     routing = parts.native.group_coordinators
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
-        if (routed := await routing.find_coordinator(name)).coordinator.is_leading:
-            return routed
+        if (
+            located_coordinator := await routing.find_coordinator(group_name)
+        ).coordinator.is_leading:
+            return located_coordinator
         await asyncio.sleep(LOAD_CHECK_MS / 1_000)
-    return await routing.find_coordinator(name)
+    return await routing.find_coordinator(group_name)
 
 
 async def _commit_at_coordinator(
     parts: KafkaNodeServices,
-    routed: LocatedCoordinator[GroupCoordinator],
+    located_coordinator: LocatedCoordinator[GroupCoordinator],
     body: OffsetCommitRequest,
     offsets: tuple[OffsetToCommit, ...],
     user: str,
@@ -147,22 +157,22 @@ async def _commit_at_coordinator(
     caller = build_classic_caller(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )
-    name, member_id, _, epoch = caller
-    coordinator = routed.coordinator
+    group_name, member_id, _, epoch = caller
+    coordinator = located_coordinator.coordinator
     now_ms = parts.clock.wall_ms()
     is_classic = False
     try:
         if epoch < 0:
-            await coordinator.commit_as_non_member(name, offsets, user)
-        elif (group := coordinator.state.groups.get(name)) and group.protocol_type:
+            await coordinator.commit_as_non_member(group_name, offsets, user)
+        elif (group := coordinator.state.groups.get(group_name)) and group.protocol_type:
             is_classic, catalog = True, parts.consumer_groups.catalogs.current()
             await classic.commit(coordinator, ClassicCommit(caller, offsets, catalog, now_ms))
         else:
             await coordinator.leader_state().commits.add(
-                CommitOffsets(name, member_id, epoch, offsets, now_ms)
+                CommitOffsets(group_name, member_id, epoch, offsets, now_ms)
             )
     except Exception as failure:
-        error = parts.native.group_coordinators.translate_error(routed, failure)
+        error = parts.native.group_coordinators.translate_error(located_coordinator, failure)
         parts.counters.count_error("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
         if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
@@ -179,13 +189,17 @@ def commit_error_response(
 
 
 def _commit_response(
-    body: OffsetCommitRequest, code: ErrorCode, refused: dict[tuple[str, int], ErrorCode]
+    body: OffsetCommitRequest,
+    code: ErrorCode,
+    errors_by_partition: dict[tuple[str, int], ErrorCode],
 ) -> OffsetCommitResponse:
     topics = []
     for topic in body.topics:
         partitions = [
-            OffsetCommitResponsePartition(number, refused.get((topic.name, number), code))
-            for number in (each.partition_index for each in topic.partitions)
+            OffsetCommitResponsePartition(
+                number, errors_by_partition.get((topic.name, number), code)
+            )
+            for number in (partition.partition_index for partition in topic.partitions)
         ]
         topics.append(OffsetCommitResponseTopic(topic.name, partitions))
     return OffsetCommitResponse(topics=topics)
@@ -200,11 +214,15 @@ async def delete_offsets(
     """
     topics = []
     for topic in request.body.topics:
-        numbers = [each.partition_index for each in topic.partitions]
-        found = find_partitions(parts, request.call, topic.name, numbers)
+        partition_numbers = [partition.partition_index for partition in topic.partitions]
+        lookups = find_partitions(parts, request.call, topic.name, partition_numbers)
         code = ErrorCode.NONE
-        if known := partitions_to_proto(p for p in found.values() if isinstance(p, TopicPartition)):
-            native_request = pb.DeleteOffsetsRequest(group=request.body.group_id, partitions=known)
+        if known_partitions := partitions_to_proto(
+            partition for partition in lookups.values() if isinstance(partition, TopicPartition)
+        ):
+            native_request = pb.DeleteOffsetsRequest(
+                group=request.body.group_id, partitions=known_partitions
+            )
             try:
                 await request.call_native("DeleteOffsets", native_request, pb.DeleteOffsetsResponse)
             except StreamlogError as error:
@@ -212,8 +230,8 @@ async def delete_offsets(
                     raise
                 code = kafka_error_code(error)
         partitions = [
-            OffsetDeleteResponsePartition(number, each if isinstance(each, ErrorCode) else code)
-            for number, each in found.items()
+            OffsetDeleteResponsePartition(number, lookup if isinstance(lookup, ErrorCode) else code)
+            for number, lookup in lookups.items()
         ]
         topics.append(OffsetDeleteResponseTopic(topic.name, partitions))
     return OffsetDeleteResponse(topics=topics)

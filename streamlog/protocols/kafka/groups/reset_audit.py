@@ -53,16 +53,16 @@ class OffsetResetAudit:
             self._last_group_and_outcome = (group, outcome)
             self._consecutive_commit_count = 0
             self._last_committed_offsets = {}
-        goes_back = any(
-            offset < max(0, self._last_committed_offsets.get(at, 0))
-            for at, offset in offsets.items()
+        is_rewind = any(
+            offset < max(0, self._last_committed_offsets.get(partition, 0))
+            for partition, offset in offsets.items()
         )
         self._consecutive_commit_count = self._consecutive_commit_count + 1
         self._last_commit_ms = now_ms
         self._last_committed_offsets.update(offsets)
-        if goes_back or self._consecutive_commit_count <= AUDITED_COMMITS_PER_SERIES:
-            listed = [
+        if is_rewind or self._consecutive_commit_count <= AUDITED_COMMITS_PER_SERIES:
+            offset_entries = [
                 {"topic": topic, "partition": number, "offset": offset}
                 for (topic, number), offset in offsets.items()
             ]
-            self._write_audit_entry(call, {"group": group, "offsets": listed}, outcome)
+            self._write_audit_entry(call, {"group": group, "offsets": offset_entries}, outcome)

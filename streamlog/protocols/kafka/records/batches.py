@@ -118,7 +118,7 @@ def build_kafka_batch_header(header: BatchHeader, payload: bytes) -> bytes:
     """Build the Kafka record batch header for a stored batch, including the CRC over `payload`."""
     flags = header.format_and_flags
     has_producer = flags & HAS_PRODUCER
-    checked = _HEADER_UNDER_CRC.pack(
+    header_under_crc = _HEADER_UNDER_CRC.pack(
         CODECS.index((flags & CODEC_MASK) >> CODEC_SHIFT)
         | (_LOG_APPEND_TIME if flags & APPEND_TIME else 0),
         header.last_offset_delta,
@@ -129,7 +129,7 @@ def build_kafka_batch_header(header: BatchHeader, payload: bytes) -> bytes:
         header.base_sequence if has_producer else -1,
         header.record_count,
     )
-    return _encode_header(header.base_offset, checked, payload)
+    return _encode_header(header.base_offset, header_under_crc, payload)
 
 
 def build_batch(
@@ -139,14 +139,14 @@ def build_batch(
 
     The records' timestamp deltas count from the first timestamp. With `gzip`, they are compressed here.
     """
-    count = len(times_ms)
+    record_count = len(times_ms)
     attributes = CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
     if gzip:
         records = zlib.compress(records, wbits=16 + zlib.MAX_WBITS)
-    checked = _HEADER_UNDER_CRC.pack(
-        attributes, count - 1, times_ms[0], max(times_ms), -1, -1, -1, count
+    header_under_crc = _HEADER_UNDER_CRC.pack(
+        attributes, record_count - 1, times_ms[0], max(times_ms), -1, -1, -1, record_count
     )
-    return _encode_header(base_offset, checked, records) + records
+    return _encode_header(base_offset, header_under_crc, records) + records
 
 
 class FetchedBatch(NamedTuple):
@@ -165,30 +165,31 @@ class FetchedBatch(NamedTuple):
 
 def split_fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
     """Split concatenated Kafka record batches. They are not validated, because this node built them."""
-    at = 0
-    while at < len(batches):
-        base_offset, length, *_ = _HEADER_OUTSIDE_CRC.unpack_from(batches, at)
+    byte_position = 0
+    while byte_position < len(batches):
+        base_offset, length, *_ = _HEADER_OUTSIDE_CRC.unpack_from(batches, byte_position)
         fields = _FieldsUnderCrc._make(
-            _HEADER_UNDER_CRC.unpack_from(batches, at + _HEADER_OUTSIDE_CRC.size)
+            _HEADER_UNDER_CRC.unpack_from(batches, byte_position + _HEADER_OUTSIDE_CRC.size)
         )
-        start = at + HEADER_BYTES
-        at = at + _LOG_OVERHEAD_BYTES + length
-        appended_ms = fields.max_timestamp_ms if fields.attributes & _LOG_APPEND_TIME else None
+        payload_start = byte_position + HEADER_BYTES
+        byte_position = byte_position + _LOG_OVERHEAD_BYTES + length
+        append_time_ms = fields.max_timestamp_ms if fields.attributes & _LOG_APPEND_TIME else None
         codec = CODECS[fields.attributes & ~_LOG_APPEND_TIME]
         yield FetchedBatch(
             base_offset,
             base_offset + fields.last_offset_delta + 1,
             codec,
             fields.first_timestamp_ms,
-            appended_ms,
-            batches[start:at],
+            append_time_ms,
+            batches[payload_start:byte_position],
         )
 
 
-def _encode_header(base_offset: int, checked: bytes, payload: bytes) -> bytes:
+def _encode_header(base_offset: int, header_under_crc: bytes, payload: bytes) -> bytes:
     length = HEADER_BYTES - _LOG_OVERHEAD_BYTES + len(payload)
     return (
-        _HEADER_OUTSIDE_CRC.pack(base_offset, length, -1, _MAGIC, _crc(checked, payload)) + checked
+        _HEADER_OUTSIDE_CRC.pack(base_offset, length, -1, _MAGIC, _crc(header_under_crc, payload))
+        + header_under_crc
     )
 
 
@@ -202,31 +203,52 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
     _, length, _, magic, crc = _HEADER_OUTSIDE_CRC.unpack_from(batch)
     if magic != _MAGIC:
         raise invalid_field_error("magic", magic, f"{_MAGIC}, as clients send since Kafka 0.11")
-    if length != (sent := len(batch) - _LOG_OVERHEAD_BYTES):
+    if length != (actual_length := len(batch) - _LOG_OVERHEAD_BYTES):
         raise invalid_field_error(
-            "the batch's length", length, f"{sent}: one whole batch for a partition"
+            "the batch's length", length, f"{actual_length}: one whole batch for a partition"
         )
-    checked = batch[_HEADER_OUTSIDE_CRC.size : HEADER_BYTES]
+    header_under_crc = batch[_HEADER_OUTSIDE_CRC.size : HEADER_BYTES]
     payload = batch[HEADER_BYTES:]
-    if crc != (found := _crc(checked, payload)):
+    if crc != (computed_crc := _crc(header_under_crc, payload)):
         raise StreamlogError(
-            Reason.CORRUPT_BATCH, f"the batch's CRC is {crc:#010x}, its bytes give {found:#010x}"
+            Reason.CORRUPT_BATCH,
+            f"the batch's CRC is {crc:#010x}, its bytes give {computed_crc:#010x}",
         )
-    attributes, last_delta, first_ms, _, producer_id, epoch, sequence, count = (
-        _HEADER_UNDER_CRC.unpack(checked)
-    )
+    (
+        attributes,
+        last_offset_delta,
+        first_timestamp_ms,
+        _,
+        producer_id,
+        epoch,
+        sequence,
+        record_count,
+    ) = _HEADER_UNDER_CRC.unpack(header_under_crc)
     if (codec := attributes & ~_TRANSACTIONAL) >= len(CODECS):
-        allowed = (
+        allowed_values = (
             "0 to 4, a compression, plus 16 in a transaction: no append time or control batches"
         )
-        raise invalid_field_error("attributes", attributes, allowed)
-    if not 1 <= count <= KAFKA_RECORDS_PER_BATCH_MAX:
-        raise invalid_field_error("the record count", count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}")
-    if last_delta != count - 1:
-        raise invalid_field_error("the last offset delta", last_delta, f"{count - 1}")
+        raise invalid_field_error("attributes", attributes, allowed_values)
+    if not 1 <= record_count <= KAFKA_RECORDS_PER_BATCH_MAX:
+        raise invalid_field_error(
+            "the record count", record_count, f"1 to {KAFKA_RECORDS_PER_BATCH_MAX}"
+        )
+    if last_offset_delta != record_count - 1:
+        raise invalid_field_error("the last offset delta", last_offset_delta, f"{record_count - 1}")
     flags = KAFKA_FORMAT_VERSION | CODECS[codec] << CODEC_SHIFT
     # The zeros are filled in when the records are checked. Keywords would double the cost.
-    draft = BatchDraft(topic_id, partition, flags, last_delta, count, first_ms, 0, 0, payload, 0)
+    draft = BatchDraft(
+        topic_id,
+        partition,
+        flags,
+        last_offset_delta,
+        record_count,
+        first_timestamp_ms,
+        0,
+        0,
+        payload,
+        0,
+    )
     if producer_id >= 0:
         if epoch < 0 or sequence < 0:
             raise invalid_field_error(
@@ -265,20 +287,28 @@ def replace_empty_last_batch(batches: bytes) -> bytes:
     """
     if not batches.endswith(bytes(4)):
         return batches
-    at = 0
-    while (end := at + _LOG_OVERHEAD_BYTES + _HEADER_OUTSIDE_CRC.unpack_from(batches, at)[1]) < len(
-        batches
-    ):
-        at = end
+    batch_start = 0
+    while (
+        batch_end := batch_start
+        + _LOG_OVERHEAD_BYTES
+        + _HEADER_OUTSIDE_CRC.unpack_from(batches, batch_start)[1]
+    ) < len(batches):
+        batch_start = batch_end
     fields = _FieldsUnderCrc._make(
-        _HEADER_UNDER_CRC.unpack_from(batches, at + _HEADER_OUTSIDE_CRC.size)
+        _HEADER_UNDER_CRC.unpack_from(batches, batch_start + _HEADER_OUTSIDE_CRC.size)
     )
     if fields.record_count:
         return batches
-    offset = _HEADER_OUTSIDE_CRC.unpack_from(batches, at)[0] + fields.last_offset_delta
-    checked = _HEADER_UNDER_CRC.pack(_TRANSACTIONAL | _CONTROL, 0, -1, -1, 0, 0, -1, 1)
-    return b"".join((batches[:at], _encode_header(offset, checked, _ABORT_RECORD), _ABORT_RECORD))
+    offset = _HEADER_OUTSIDE_CRC.unpack_from(batches, batch_start)[0] + fields.last_offset_delta
+    header_under_crc = _HEADER_UNDER_CRC.pack(_TRANSACTIONAL | _CONTROL, 0, -1, -1, 0, 0, -1, 1)
+    return b"".join(
+        (
+            batches[:batch_start],
+            _encode_header(offset, header_under_crc, _ABORT_RECORD),
+            _ABORT_RECORD,
+        )
+    )
 
 
-def _crc(checked: bytes, payload: bytes) -> int:
-    return int(google_crc32c.extend(google_crc32c.value(checked), payload))
+def _crc(header_under_crc: bytes, payload: bytes) -> int:
+    return int(google_crc32c.extend(google_crc32c.value(header_under_crc), payload))

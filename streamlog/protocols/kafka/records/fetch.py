@@ -104,7 +104,13 @@ class _FetchPoll:
         self._reads_uncommitted = not body.isolation_level
         self._uses_topic_ids = request.version >= TOPIC_IDS_SINCE_VERSION
         self._topics = [
-            (topic, [_PartitionCursor(topic, wanted) for wanted in topic.partitions])
+            (
+                topic,
+                [
+                    _PartitionCursor(topic, partition_request)
+                    for partition_request in topic.partitions
+                ],
+            )
             for topic in body.topics
         ]
         self._cursors_to_read = {cursor: None for _, cursors in self._topics for cursor in cursors}
@@ -129,21 +135,21 @@ class _FetchPoll:
             if self._consumer_rack:
                 await self._prepare_follower_reads()
             while self._cursors_to_read:
-                due = self._cursors_to_read
+                due_cursors = self._cursors_to_read
                 self._cursors_to_read = {}
                 self._partition_changed_event.clear()
-                for count, cursor in enumerate(due, start=1):
+                for cursor_count, cursor in enumerate(due_cursors, start=1):
                     try:
                         await self._read_partition(cursor)
                     except (StreamlogError, ReplicationError) as error:
                         cursor.error = error
                         self._min_bytes = 0
-                    if count % PARTITIONS_PER_TURN == 0:
+                    if cursor_count % PARTITIONS_PER_TURN == 0:
                         await asyncio.sleep(0)
                 if self._fetched_bytes >= self._min_bytes or loop.time() >= deadline_s:
                     return
                 self.has_discarded_partial_read = self._fetched_bytes > 0
-                for cursor in due:
+                for cursor in due_cursors:
                     cursor.chunks.clear()
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(deadline_s):
@@ -159,11 +165,11 @@ class _FetchPoll:
     def _topic_name_of(self, topic: FetchTopic) -> str:
         if not self._uses_topic_ids:
             return topic.topic
-        if (found := topic_by_uuid(self._node_services.cluster.view, topic.topic_id)) is None:
+        if (known_topic := topic_by_uuid(self._node_services.cluster.view, topic.topic_id)) is None:
             raise StreamlogError(
                 Reason.UNKNOWN_TOPIC, f"no topic has the id {topic.topic_id.hex()}"
             )
-        return found.name
+        return known_topic.name
 
     def _resolve_topic_id(self, cursor: _PartitionCursor) -> int:
         cursor.topic_name = self._topic_name_of(cursor.topic)
@@ -174,20 +180,22 @@ class _FetchPoll:
 
         This waits until each such partition's leader has reported its current high watermark.
         """
-        data = self._node_services.data
+        data_plane = self._node_services.data
         confirmations: dict[asyncio.Future[None], None] = {}
-        for count, cursor in enumerate(self._cursors_to_read, start=1):
+        for cursor_count, cursor in enumerate(self._cursors_to_read, start=1):
             with suppress(StreamlogError):  # `_read_partition` raises the same error again.
-                partition = data.partitions.find(
+                partition = data_plane.partitions.find(
                     self._resolve_topic_id(cursor), cursor.request.partition
                 )
-                if followed := data.racks.watch_leader_position(partition, self._consumer_rack):
-                    cursor.follower, confirmed = followed
-                    confirmations[confirmed] = None
-            if count % PARTITIONS_PER_TURN == 0:
+                if follower_watch := data_plane.racks.watch_leader_position(
+                    partition, self._consumer_rack
+                ):
+                    cursor.follower, confirmation = follower_watch
+                    confirmations[confirmation] = None
+            if cursor_count % PARTITIONS_PER_TURN == 0:
                 await asyncio.sleep(0)
-        for confirmed in confirmations:
-            await asyncio.shield(confirmed)
+        for confirmation in confirmations:
+            await asyncio.shield(confirmation)
 
     def _try_redirect_to_rack_replica(
         self, partition: LocalPartition, cursor: _PartitionCursor
@@ -209,18 +217,18 @@ class _FetchPoll:
 
     async def _read_partition(self, cursor: _PartitionCursor) -> None:
         """Read a partition's batches until its end, or until the request's size limits are reached."""
-        wanted = cursor.request
+        partition_request = cursor.request
         follower = cursor.follower
-        data = self._node_services.data
+        data_plane = self._node_services.data
         if (partition := cursor.partition) is None:
             if follower:
                 partition = follower.partition
             else:
-                partition = data.partitions.find_leader(
-                    self._resolve_topic_id(cursor), wanted.partition
+                partition = data_plane.partitions.find_leader(
+                    self._resolve_topic_id(cursor), partition_request.partition
                 )
             cursor.partition = partition
-            cursor.offset = wanted.fetch_offset
+            cursor.offset = partition_request.fetch_offset
             self._cursor_by_partition[partition] = cursor
             partition.watch(self._on_partition_changed)
         while True:
@@ -238,11 +246,12 @@ class _FetchPoll:
                 or self._is_over_quota
             ):
                 return
-            room = min(
-                self._remaining_response_bytes, wanted.partition_max_bytes - cursor.size_bytes
+            available_bytes = min(
+                self._remaining_response_bytes,
+                partition_request.partition_max_bytes - cursor.size_bytes,
             )
             # Stop once half of the room is used, because reading a batch that does not fit is wasted.
-            is_full = self._fetched_bytes and room <= cursor.size_bytes
+            is_full = self._fetched_bytes and available_bytes <= cursor.size_bytes
             if (
                 not is_full
                 and partition.log.orders
@@ -250,7 +259,7 @@ class _FetchPoll:
             ):
                 return
             if is_full or not await self._add_to_response(
-                cursor, await self._read_frames(partition, cursor, room), room
+                cursor, await self._read_frames(partition, cursor, available_bytes), available_bytes
             ):
                 self._min_bytes = 0
                 return
@@ -271,62 +280,72 @@ class _FetchPoll:
             raise data.partitions.cannot_serve_error(partition)
 
     async def _read_frames(
-        self, partition: LocalPartition, cursor: _PartitionCursor, room: int
+        self, partition: LocalPartition, cursor: _PartitionCursor, available_bytes: int
     ) -> bytes:
         """Read stored batches from the cursor's offset on, converting native ones if they come first.
 
         So the first returned batch is always in Kafka's format, or is a control entry.
         """
-        data = self._node_services.data
+        data_plane = self._node_services.data
         offset = Offset(cursor.offset)
-        limit = max(1, min(room, RESPONSE_BYTES_DEFAULT))
+        limit_bytes = max(1, min(available_bytes, RESPONSE_BYTES_DEFAULT))
         user = self._call.principal.user
-        await data.fetch_budget.take(limit, user)
+        await data_plane.fetch_budget.take(limit_bytes, user)
         try:
             if (
-                stored := partition.read_nowait(offset, limit, uncommitted=self._reads_uncommitted)
+                stored_frames := partition.read_nowait(
+                    offset, limit_bytes, uncommitted=self._reads_uncommitted
+                )
             ) is None:
                 if partition.must_wait_for_tier(
                     offset
                 ):  # It left the cache during the wait for room.
                     return b""
                 self._node_services.counters.disk_fetches += 1
-                stored = await partition.read(offset, limit, uncommitted=self._reads_uncommitted)
-            self._bytes_since_yield += len(stored)
-            if stored and stored[VERSION_POSITION] == KAFKA_FORMAT_VERSION:
-                return stored
-            frames = await data.conversions.frames_in_format(
-                KAFKA_FORMAT_VERSION, stored, offset, limit
+                stored_frames = await partition.read(
+                    offset, limit_bytes, uncommitted=self._reads_uncommitted
+                )
+            self._bytes_since_yield += len(stored_frames)
+            if stored_frames and stored_frames[VERSION_POSITION] == KAFKA_FORMAT_VERSION:
+                return stored_frames
+            frames = await data_plane.conversions.frames_in_format(
+                KAFKA_FORMAT_VERSION, stored_frames, offset, limit_bytes
             )
             return b"".join(frames)
         finally:
-            data.fetch_budget.give_back(limit, user)
+            data_plane.fetch_budget.give_back(limit_bytes, user)
 
-    async def _add_to_response(self, cursor: _PartitionCursor, frames: bytes, room: int) -> bool:
+    async def _add_to_response(
+        self, cursor: _PartitionCursor, frames: bytes, available_bytes: int
+    ) -> bool:
         """Add as many stored batches as fit to the response. Return whether there may be room for more.
 
         This stops at a batch in the native format, which the next `_read_frames` converts.
         """
         if cursor.size_bytes and frames and read_size_and_offsets(frames, 0)[1] < cursor.offset:
             return False  # The cleaner has just merged this batch with some that were taken.
-        at = 0
+        byte_position = 0
         while True:
-            run = convert_to_kafka_batches(
-                frames, at, room, takes_first=not self._fetched_bytes, frames_max=BATCHES_PER_TURN
+            conversion = convert_to_kafka_batches(
+                frames,
+                byte_position,
+                available_bytes,
+                takes_first=not self._fetched_bytes,
+                frames_max=BATCHES_PER_TURN,
             )
-            if size_bytes := len(run.batches):
-                cursor.chunks.append(run.batches)
-            cursor.record_count += run.records
+            if size_bytes := len(conversion.batches):
+                cursor.chunks.append(conversion.batches)
+            cursor.record_count += conversion.records
             cursor.size_bytes += size_bytes
             self._fetched_bytes += size_bytes
             # A batch that was left out counts too, to bound the work.
-            self._remaining_response_bytes -= size_bytes + run.left_out_bytes
-            if run.frames:
-                cursor.offset = run.end_offset
-            if run.frames < BATCHES_PER_TURN:
-                return bool(frames) and not run.left_out_bytes
-            at = run.position
-            room = room - size_bytes
+            self._remaining_response_bytes -= size_bytes + conversion.left_out_bytes
+            if conversion.frames:
+                cursor.offset = conversion.end_offset
+            if conversion.frames < BATCHES_PER_TURN:
+                return bool(frames) and not conversion.left_out_bytes
+            byte_position = conversion.position
+            available_bytes = available_bytes - size_bytes
             await asyncio.sleep(0)
 
     def response(self) -> FetchResponse:
@@ -394,8 +413,8 @@ class _FetchPoll:
         """
         view = self._node_services.cluster.view
         topic = view.topic(cursor.topic_name)
-        placed = view.partition(topic.topic_id, cursor.request.partition) if topic else None
-        if placed is None or self._follower_redirects.refusals % 2:
+        partition = view.partition(topic.topic_id, cursor.request.partition) if topic else None
+        if partition is None or self._follower_redirects.refusals % 2:
             return -1
-        known = self._node_services.raft.leader_of(placed.group_id)
-        return known.node_id if known else -1
+        leader = self._node_services.raft.leader_of(partition.group_id)
+        return leader.node_id if leader else -1

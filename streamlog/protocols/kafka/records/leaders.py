@@ -39,8 +39,10 @@ def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str)
     """
     topic = find_topic(parts, call, name)
     if is_internal(name):
-        why = f"the internal topic {name} is not in Kafka's format: read it with a native client"
-        raise StreamlogError(Reason.PERMISSION_DENIED, why, {"resource_type": "TOPIC"})
+        error_message = (
+            f"the internal topic {name} is not in Kafka's format: read it with a native client"
+        )
+        raise StreamlogError(Reason.PERMISSION_DENIED, error_message, {"resource_type": "TOPIC"})
     return topic
 
 

@@ -47,13 +47,15 @@ def message_set_to_batch(message_set: bytes) -> bytes:
     """
     times_ms: list[int] = []
     records = bytearray()
-    room = RECORDS_BYTES_MAX
-    for outer in _parse_messages(message_set):
-        messages = iter([outer])
-        if outer.codec != CODEC_NONE:
-            plain = decompress(outer.value or b"", outer.codec, room)
-            messages = _parse_messages(plain)
-            room = max(room - len(plain), 1)
+    remaining_bytes = RECORDS_BYTES_MAX
+    for outer_message in _parse_messages(message_set):
+        messages = iter([outer_message])
+        if outer_message.codec != CODEC_NONE:
+            decompressed_set = decompress(
+                outer_message.value or b"", outer_message.codec, remaining_bytes
+            )
+            messages = _parse_messages(decompressed_set)
+            remaining_bytes = max(remaining_bytes - len(decompressed_set), 1)
         for codec, timestamp_ms, key, value in messages:
             if codec != CODEC_NONE or len(times_ms) == KAFKA_RECORDS_PER_BATCH_MAX:
                 raise MalformedPayload("the messages are compressed twice, or are too many")
@@ -62,18 +64,18 @@ def message_set_to_batch(message_set: bytes) -> bytes:
             records += encode_kafka_record(record)
     if not times_ms:
         raise MalformedPayload("the message set is empty")
-    return build_batch(0, times_ms, bytes(records), gzip=room < RECORDS_BYTES_MAX)
+    return build_batch(0, times_ms, bytes(records), gzip=remaining_bytes < RECORDS_BYTES_MAX)
 
 
 def batch_to_messages(
-    batch: FetchedBatch, plain: bytes, magic: int, offset: int
+    batch: FetchedBatch, decompressed_payload: bytes, magic: int, offset: int
 ) -> Iterator[bytes]:
     """Yield a batch's records from `offset` on in the message format of Kafka before 0.11.
 
-    The messages are uncompressed, and lose their headers. `plain` is the batch's decompressed payload.
+    The messages are uncompressed, and lose their headers. `decompressed_payload` is the batch's decompressed payload.
     """
-    for record, _ in read_kafka_records(plain):
-        if (at := batch.base_offset + record.offset_delta) < offset:
+    for record, _ in read_kafka_records(decompressed_payload):
+        if (record_offset := batch.base_offset + record.offset_delta) < offset:
             continue
         body = bytes(2)
         if magic and batch.append_time_ms is not None:
@@ -81,17 +83,17 @@ def batch_to_messages(
         elif magic:
             body = struct.pack(">bbq", 1, 0, batch.first_timestamp_ms + record.timestamp_delta_ms)
         body += _with_size_prefix(record.key) + _with_size_prefix(record.value)
-        yield _MESSAGE_HEADER.pack(at, len(body) + 4, zlib.crc32(body)) + body
+        yield _MESSAGE_HEADER.pack(record_offset, len(body) + 4, zlib.crc32(body)) + body
 
 
 def _parse_messages(message_set: bytes) -> Iterator[_LegacyMessage]:
-    at = 0
-    while at < len(message_set):
+    byte_position = 0
+    while byte_position < len(message_set):
         try:
-            _, length, crc = _MESSAGE_HEADER.unpack_from(message_set, at)
-            start = at + _MESSAGE_HEADER.size
-            at = at + _LOG_OVERHEAD_BYTES + max(length, 0)
-            body = message_set[start:at]
+            _, length, crc = _MESSAGE_HEADER.unpack_from(message_set, byte_position)
+            body_start = byte_position + _MESSAGE_HEADER.size
+            byte_position = byte_position + _LOG_OVERHEAD_BYTES + max(length, 0)
+            body = message_set[body_start:byte_position]
             magic, attributes = struct.unpack_from(">BB", body)
             (timestamp_ms,) = struct.unpack_from(">q", body, 2) if magic else (_NO_TIMESTAMP,)
             key, end = _read_size_prefixed(body, 10 if magic else 2)
@@ -99,15 +101,21 @@ def _parse_messages(message_set: bytes) -> Iterator[_LegacyMessage]:
             codec = CODECS[attributes & 7]
         except (struct.error, IndexError):
             raise MalformedPayload("a message is cut short, or has an unknown codec") from None
-        is_whole = end == len(body) and at <= len(message_set) and zlib.crc32(body) == crc
+        is_whole = (
+            end == len(body) and byte_position <= len(message_set) and zlib.crc32(body) == crc
+        )
         if magic > 1 or not is_whole or abs(timestamp_ms) > TIMESTAMP_MS_MAX:
             raise MalformedPayload("a message has a wrong magic, length, CRC or timestamp")
         yield _LegacyMessage(codec, timestamp_ms, key, value)
 
 
-def _read_size_prefixed(body: bytes, at: int) -> tuple[bytes | None, int]:
-    (size,) = struct.unpack_from(">i", body, at)
-    return (None, at + 4) if size < 0 else (body[at + 4 : at + 4 + size], at + 4 + size)
+def _read_size_prefixed(body: bytes, byte_position: int) -> tuple[bytes | None, int]:
+    (size,) = struct.unpack_from(">i", body, byte_position)
+    return (
+        (None, byte_position + 4)
+        if size < 0
+        else (body[byte_position + 4 : byte_position + 4 + size], byte_position + 4 + size)
+    )
 
 
 def _with_size_prefix(content: bytes | None) -> bytes:

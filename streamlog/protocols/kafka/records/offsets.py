@@ -37,34 +37,46 @@ async def list_offsets(
     """
 
     async def answer(query: tuple[str, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
-        name, wanted = query
-        found = ListOffsetsPartitionResponse(wanted.partition_index)
+        topic_name, partition_request = query
+        result = ListOffsetsPartitionResponse(partition_request.partition_index)
         try:
-            partition = find_partition_as_leader(parts, request.call, name, wanted.partition_index)
-            found.offset, found.timestamp = await _find_offset_and_timestamp(
-                partition, wanted.timestamp
+            partition = find_partition_as_leader(
+                parts, request.call, topic_name, partition_request.partition_index
             )
-            held_at = partition.open_transaction_offset if request.body.isolation_level else None
-            if held_at is not None:
+            result.offset, result.timestamp = await _find_offset_and_timestamp(
+                partition, partition_request.timestamp
+            )
+            stable_offset = (
+                partition.open_transaction_offset if request.body.isolation_level else None
+            )
+            if stable_offset is not None:
                 partition.transactions.table()  # This raises if the stable offset is not known.
-            if held_at is not None and wanted.timestamp == LATEST:
-                found.offset = min(found.offset, held_at)
-            elif held_at is not None and found.timestamp != NOT_FOUND and found.offset >= held_at:
-                found.offset = found.timestamp = NOT_FOUND
-            if request.version == 0 and wanted.max_num_offsets > 0:
+            if stable_offset is not None and partition_request.timestamp == LATEST:
+                result.offset = min(result.offset, stable_offset)
+            elif (
+                stable_offset is not None
+                and result.timestamp != NOT_FOUND
+                and result.offset >= stable_offset
+            ):
+                result.offset = result.timestamp = NOT_FOUND
+            if request.version == 0 and partition_request.max_num_offsets > 0:
                 # This version has only a list, from which clients take the first offset.
-                is_found = found.offset != NOT_FOUND
-                found.old_style_offsets = [found.offset if is_found else partition.data_end]
+                is_found = result.offset != NOT_FOUND
+                result.old_style_offsets = [result.offset if is_found else partition.data_end]
         except (StreamlogError, ReplicationError, TimeoutError) as error:
-            found.error_code = consumer_error_code(parts, "Kafka/ListOffsets", error)
-        return found
+            result.error_code = consumer_error_code(parts, "Kafka/ListOffsets", error)
+        return result
 
     topics = request.body.topics
-    queries = [(topic.name, wanted) for topic in topics for wanted in topic.partitions]
-    answers = iter(await answer_each_in_order("partitions", queries, answer) if queries else ())
+    queries = [
+        (topic.name, partition_request)
+        for topic in topics
+        for partition_request in topic.partitions
+    ]
+    results = iter(await answer_each_in_order("partitions", queries, answer) if queries else ())
     return ListOffsetsResponse(
         topics=[
-            ListOffsetsTopicResponse(topic.name, list(islice(answers, len(topic.partitions))))
+            ListOffsetsTopicResponse(topic.name, list(islice(results, len(topic.partitions))))
             for topic in topics
         ]
     )

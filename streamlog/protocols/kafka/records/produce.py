@@ -107,10 +107,10 @@ class _PendingProduceResponse(DeferredResponse):
         if self._acks:
             return ProduceResponse(self.topics)
         for topic in self.topics:
-            for answer in topic.partition_responses:
-                if answer.error_code:
-                    why = answer.error_message or ErrorCode(answer.error_code).name
-                    raise CloseConnection(f"a batch with acks=0 failed: {why}")
+            for result in topic.partition_responses:
+                if result.error_code:
+                    error_message = result.error_message or ErrorCode(result.error_code).name
+                    raise CloseConnection(f"a batch with acks=0 failed: {error_message}")
         return None
 
 
@@ -162,25 +162,27 @@ class KafkaProduceHandler:
         """
         entries: list[BatchEntry] = []
         size_bytes = 0
-        refused_whole = self._error_for_whole_request(request)
+        request_refusal = self._error_for_whole_request(request)
         for topic in request.body.topic_data:
             name = topic.name
-            refusal = refused_whole
+            refusal = request_refusal
             if request.version >= TOPIC_IDS_SINCE_VERSION:
-                if found := topic_by_uuid(self._node_services.cluster.view, topic.topic_id):
-                    name = found.name
+                if known_topic := topic_by_uuid(self._node_services.cluster.view, topic.topic_id):
+                    name = known_topic.name
                 else:
-                    why = f"no topic has the id {topic.topic_id.hex()}"
-                    refusal = ErrorCode.UNKNOWN_TOPIC_ID, why
+                    error_message = f"no topic has the id {topic.topic_id.hex()}"
+                    refusal = ErrorCode.UNKNOWN_TOPIC_ID, error_message
             code, message = refusal or _TIMED_OUT
-            answers = []
-            for data in topic.partition_data:
-                answers.append(answer := BatchResult(data.index, code, -1, error_message=message))
+            results = []
+            for partition_data in topic.partition_data:
+                results.append(
+                    result := BatchResult(partition_data.index, code, -1, error_message=message)
+                )
                 if refusal is None:
-                    entries.append((name, batch := data.records or b"", answer))
+                    entries.append((name, batch := partition_data.records or b"", result))
                     size_bytes += len(batch) + ENTRY_OVERHEAD_BYTES
             pending_response.topics.append(
-                TopicProduceResponse(topic.name, answers, topic.topic_id)
+                TopicProduceResponse(topic.name, results, topic.topic_id)
             )
         return entries, size_bytes
 
@@ -252,72 +254,79 @@ class KafkaProduceHandler:
 
         This does not wait for the commit. A callback fills in the batch's result later.
         """
-        parts, call, (name, batch, answer) = self._node_services, request.call, entry
-        previous_result = following = None
+        parts, call, (name, batch, result) = self._node_services, request.call, entry
+        previous_result = next_sequence_key = None
         try:
             topic = find_topic(parts, call, name)
             config = writable_config(topic)
-            draft = parse_produced_batch(batch, topic.topic_id, answer.index)
+            draft = parse_produced_batch(batch, topic.topic_id, result.index)
             if draft.has_producer:
-                previous_result, following = self._link_to_previous_batch(call, draft, answer)
-            partition = parts.data.partitions.find_leader_in_topic(topic, answer.index)
+                previous_result, next_sequence_key = self._link_to_previous_batch(
+                    call, draft, result
+                )
+            partition = parts.data.partitions.find_leader_in_topic(topic, result.index)
             if draft.format_and_flags & TRANSACTIONAL and not request.body.transactional_id:
-                why = "the batch is transactional, but the request has no transactional id"
-                raise StreamlogError(Reason.INVALID_BATCH, why)
+                error_message = (
+                    "the batch is transactional, but the request has no transactional id"
+                )
+                raise StreamlogError(Reason.INVALID_BATCH, error_message)
             if (refusal := request.quota_error or refusal) is not None:
-                self._set_batch_error(answer, refusal)
+                self._set_batch_error(result, refusal)
                 return
-            pending = await parts.data.appender.append_kafka(partition, draft, config)
+            pending_append = await parts.data.appender.append_kafka(partition, draft, config)
         except (StreamlogError, ReplicationError) as error:
-            self._set_batch_error(answer, error)
-            is_denied = answer.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            self._set_batch_error(result, error)
+            is_denied = result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
             if is_denied and request.version >= TOPIC_IDS_SINCE_VERSION:
-                answer.error_message = None  # It would reveal the name of the topic.
+                result.error_message = None  # It would reveal the name of the topic.
             return
 
         def settle() -> None:
             parts.counters.produce_latency_ms.add(parts.clock.monotonic_ms() - received_ms)
-            answer.log_start_offset = partition.start
-            if pending.error is not None:
-                self._set_batch_error(answer, pending.error, previous_result)
+            result.log_start_offset = partition.start
+            if pending_append.error is not None:
+                self._set_batch_error(result, pending_append.error, previous_result)
             else:
-                if following is not None:
-                    self._unacknowledged_batch_results.pop(following, None)
-                answer.error_code = ErrorCode.NONE
-                answer.error_message = None
-                answer.base_offset = pending.append.base_offset
-                answer.log_append_time_ms = pending.append.append_time_ms
+                if next_sequence_key is not None:
+                    self._unacknowledged_batch_results.pop(next_sequence_key, None)
+                result.error_code = ErrorCode.NONE
+                result.error_message = None
+                result.base_offset = pending_append.append.base_offset
+                result.log_append_time_ms = pending_append.append.append_time_ms
             pending_response.finish_batch()
 
         pending_response.pending_batches += 1
-        pending.call_when_settled(settle)
+        pending_append.call_when_settled(settle)
 
     def _link_to_previous_batch(
-        self, call: IncomingCall, draft: BatchDraft, answer: BatchResult
+        self, call: IncomingCall, draft: BatchDraft, result: BatchResult
     ) -> tuple[BatchResult | None, SequenceKey]:
         """Remember an idempotent batch's result, and look up that of the producer's previous batch.
 
         `_batch_error_code` needs the previous result to report a sequence gap correctly. Return that
         result (None if it was acknowledged or is unknown), and the key under which the new one is stored.
         """
-        answers = self._unacknowledged_batch_results
+        results_by_sequence = self._unacknowledged_batch_results
         sequence = draft.base_sequence
-        producer = call.peer, draft.producer_id, draft.topic_id, draft.partition
-        following = (*producer, (sequence + draft.record_count) % SEQUENCE_COUNT)
-        answers[following] = answer
-        if len(answers) > UNACKNOWLEDGED_MAX:
-            del answers[next(iter(answers))]
-        return answers.pop((*producer, sequence), None), following
+        producer_key = call.peer, draft.producer_id, draft.topic_id, draft.partition
+        next_sequence_key = (*producer_key, (sequence + draft.record_count) % SEQUENCE_COUNT)
+        results_by_sequence[next_sequence_key] = result
+        if len(results_by_sequence) > UNACKNOWLEDGED_MAX:
+            del results_by_sequence[next(iter(results_by_sequence))]
+        return results_by_sequence.pop((*producer_key, sequence), None), next_sequence_key
 
     def _set_batch_error(
-        self, answer: BatchResult, failure: BaseException, before: BatchResult | None = None
+        self,
+        result: BatchResult,
+        failure: BaseException,
+        previous_result: BatchResult | None = None,
     ) -> None:
         error = to_streamlog_error(failure)
         self._node_services.counters.count_error("Kafka/Produce", error.reason.name)
-        answer.error_code = _batch_error_code(error, before)
-        answer.error_message = error.message
+        result.error_code = _batch_error_code(error, previous_result)
+        result.error_message = error.message
         if (index := error.metadata.get("record_index")) is not None:
-            answer.record_errors = [BatchIndexAndErrorMessage(int(index), error.message)]
+            result.record_errors = [BatchIndexAndErrorMessage(int(index), error.message)]
 
 
 def _batch_error_code(error: StreamlogError, previous_result: BatchResult | None) -> int:
@@ -334,13 +343,13 @@ def _batch_error_code(error: StreamlogError, previous_result: BatchResult | None
     """
     if error.reason in (Reason.QUOTA_EXCEEDED, Reason.CONCURRENT_TRANSACTIONS):
         return ErrorCode.NOT_ENOUGH_REPLICAS
-    if (expected := error.metadata.get("expected_sequence")) is None:
+    if (expected_sequence := error.metadata.get("expected_sequence")) is None:
         return kafka_error_code(error)
     if previous_result and previous_result.error_code in (
         *_RETRIABLE_CODES,
         ErrorCode.UNKNOWN_PRODUCER_ID,
     ):
         return previous_result.error_code
-    if expected == "0" and previous_result is None:
+    if expected_sequence == "0" and previous_result is None:
         return ErrorCode.UNKNOWN_PRODUCER_ID
     return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER

@@ -49,8 +49,10 @@ async def fetch_any_version(
     """Call `fetch`, and convert its record batches to legacy message sets for Fetch versions 0 to 3."""
     while True:
         response = await fetch(request)
-        has_records = (each.records for topic in response.responses for each in topic.partitions)
-        if request.version >= FETCH_BATCHES_SINCE_VERSION or not any(has_records):
+        record_batches = (
+            partition.records for topic in response.responses for partition in topic.partitions
+        )
+        if request.version >= FETCH_BATCHES_SINCE_VERSION or not any(record_batches):
             return response
         magic = int(request.version >= FETCH_TIMESTAMPS_SINCE_VERSION)
         if not await parts.worker.run(
@@ -69,27 +71,33 @@ def _convert_batches_to_message_sets(
     returns True, and the caller must fetch again.
     """
     has_moved = False
-    room = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
-    for topic, answers in zip(request.topics, response.responses, strict=True):
-        for wanted, answer in zip(topic.partitions, answers.partitions, strict=True):
+    remaining_bytes = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
+    for topic, topic_response in zip(request.topics, response.responses, strict=True):
+        for partition_request, partition_response in zip(
+            topic.partitions, topic_response.partitions, strict=True
+        ):
             messages = bytearray()
-            requested_offset = wanted.fetch_offset
-            limit = min(wanted.partition_max_bytes, room)
-            for batch in split_fetched_batches(answer.records or b""):
-                if room <= 0:
+            requested_offset = partition_request.fetch_offset
+            limit_bytes = min(partition_request.partition_max_bytes, remaining_bytes)
+            for batch in split_fetched_batches(partition_response.records or b""):
+                if remaining_bytes <= 0:
                     break
-                plain = decompress(batch.payload, batch.codec)
-                before = len(messages)
-                for message in batch_to_messages(batch, plain, magic, wanted.fetch_offset):
-                    if messages and len(messages) + len(message) > limit:
-                        limit = -1
+                decompressed_payload = decompress(batch.payload, batch.codec)
+                previous_size_bytes = len(messages)
+                for message in batch_to_messages(
+                    batch, decompressed_payload, magic, partition_request.fetch_offset
+                ):
+                    if messages and len(messages) + len(message) > limit_bytes:
+                        limit_bytes = -1
                         break
                     messages += message
-                if not messages and wanted.fetch_offset < batch.end_offset:
-                    wanted.fetch_offset = batch.end_offset
-                room -= max(len(plain), len(messages) - before)
-                if limit < 0:
+                if not messages and partition_request.fetch_offset < batch.end_offset:
+                    partition_request.fetch_offset = batch.end_offset
+                remaining_bytes -= max(
+                    len(decompressed_payload), len(messages) - previous_size_bytes
+                )
+                if limit_bytes < 0:
                     break
-            answer.records = bytes(messages)
-            has_moved |= not messages and wanted.fetch_offset > requested_offset
+            partition_response.records = bytes(messages)
+            has_moved |= not messages and partition_request.fetch_offset > requested_offset
     return has_moved

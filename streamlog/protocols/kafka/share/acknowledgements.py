@@ -37,37 +37,46 @@ async def settle_acknowledgements(
     If the request closes the share session, the records that it did not acknowledge are released too.
     """
     outcomes: dict[Partition, PartitionOutcome] = {}
-    batches: dict[Partition, list[Any]] = {}
+    batches_by_partition: dict[Partition, list[Any]] = {}
     for topic in request.body.topics:
-        for each in topic.partitions:
-            partition = topic.topic_id, each.partition_index
-            batches.setdefault(partition, []).extend(each.acknowledgement_batches)
-    valid: list[Acknowledgement] = []
-    for partition, partition_batches in batches.items():
-        outcomes[partition], found = _validate_acknowledgements(
+        for partition_request in topic.partitions:
+            partition = topic.topic_id, partition_request.partition_index
+            batches_by_partition.setdefault(partition, []).extend(
+                partition_request.acknowledgement_batches
+            )
+    valid_acknowledgements: list[Acknowledgement] = []
+    for partition, partition_batches in batches_by_partition.items():
+        outcomes[partition], acknowledgements = _validate_acknowledgements(
             partition, partition_batches, session
         )
-        valid += found
-    rejected: list[Acknowledgement] = []
-    others: list[Acknowledgement] = []
-    for acknowledgement in valid:
+        valid_acknowledgements += acknowledgements
+    rejections: list[Acknowledgement] = []
+    non_rejections: list[Acknowledgement] = []
+    for acknowledgement in valid_acknowledgements:
         _, _, kind = acknowledgement
-        (rejected if kind == REJECT else others).append(acknowledgement)
-    for part in filter(None, (rejected, others)):
+        (rejections if kind == REJECT else non_rejections).append(acknowledgement)
+    for acknowledgement_group in filter(None, (rejections, non_rejections)):
         try:
-            outcomes |= await _settle_in_one_call(parts, request, session, part)
+            outcomes |= await _settle_in_one_call(parts, request, session, acknowledgement_group)
         except Exception as failure:
             error = to_streamlog_error(failure)
             outcomes |= {
-                partition: (kafka_error_code(error), error.message) for partition, _, _ in part
+                partition: (kafka_error_code(error), error.message)
+                for partition, _, _ in acknowledgement_group
             }
     if session.epoch == CLOSE_EPOCH:
-        for partition, offset, _ in valid:  # If these failed, their leases end by themselves.
+        for (
+            partition,
+            offset,
+            _,
+        ) in valid_acknowledgements:  # If these failed, their leases end by themselves.
             session.receipts.pop((partition, offset), None)
         if receipts := list(session.receipts.values()):
             with suppress(Exception):
-                back = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
-                await _send_settle_request(parts, request, [back])
+                release_settlement = pb.Settlement(
+                    receipts=receipts, disposition=pb.DISPOSITION_RELEASE
+                )
+                await _send_settle_request(parts, request, [release_settlement])
     return outcomes
 
 
@@ -78,61 +87,74 @@ def _validate_acknowledgements(
 
     Return the partition's error code and message, and the list, which is empty if any batch is invalid.
     """
-    found: list[Acknowledgement] = []
-    end = 0
+    acknowledgements: list[Acknowledgement] = []
+    end_offset = 0
     for batch in batches:
-        first = batch.first_offset
+        first_offset = batch.first_offset
         types = batch.acknowledge_types
-        count = batch.last_offset - first + 1
-        if first < end or count < 1 or len(types) not in (1, count):
-            why = "batches must be in offset order, with one acknowledge type per batch or offset"
-            return (ErrorCode.INVALID_REQUEST, why), []
-        if odd := [each for each in types if each not in (GAP, *_SETTLEMENT_BY_TYPE)]:
-            return (ErrorCode.INVALID_REQUEST, f"acknowledge type {odd[0]} is not 0 to 3"), []
-        end = first + count
-        for offset in range(first, end):
+        offset_count = batch.last_offset - first_offset + 1
+        if first_offset < end_offset or offset_count < 1 or len(types) not in (1, offset_count):
+            error_message = (
+                "batches must be in offset order, with one acknowledge type per batch or offset"
+            )
+            return (ErrorCode.INVALID_REQUEST, error_message), []
+        if invalid_types := [
+            acknowledge_type
+            for acknowledge_type in types
+            if acknowledge_type not in (GAP, *_SETTLEMENT_BY_TYPE)
+        ]:
+            return (
+                ErrorCode.INVALID_REQUEST,
+                f"acknowledge type {invalid_types[0]} is not 0 to 3",
+            ), []
+        end_offset = first_offset + offset_count
+        for offset in range(first_offset, end_offset):
             if (partition, offset) not in session.receipts:
                 return _NOT_ACQUIRED_ERROR, []
-            if (kind := types[(offset - first) % len(types)]) != GAP:
-                found.append((partition, offset, kind))
-    return (ErrorCode.NONE, None), found
+            if (kind := types[(offset - first_offset) % len(types)]) != GAP:
+                acknowledgements.append((partition, offset, kind))
+    return (ErrorCode.NONE, None), acknowledgements
 
 
 async def _settle_in_one_call(
     parts: KafkaNodeServices,
     request: KafkaRequest[Any],
     session: ShareSession,
-    part: list[Acknowledgement],
+    acknowledgements: list[Acknowledgement],
 ) -> dict[Partition, PartitionOutcome]:
     """Send these acknowledgements to the queue in one Settle call.
 
     Return an error for each partition in which a record's lease had already ended.
     """
-    by_type: dict[int, list[tuple[Partition, int]]] = {}
-    for partition, offset, kind in part:
-        by_type.setdefault(kind, []).append((partition, offset))
+    receipt_keys_by_type: dict[int, list[tuple[Partition, int]]] = {}
+    for partition, offset, kind in acknowledgements:
+        receipt_keys_by_type.setdefault(kind, []).append((partition, offset))
     settlements = [
         pb.Settlement(
-            receipts=[session.receipts[each] for each in run],
+            receipts=[session.receipts[receipt_key] for receipt_key in receipt_keys],
             disposition=_SETTLEMENT_BY_TYPE[kind][0],
             error=_SETTLEMENT_BY_TYPE[kind][1],
         )
-        for kind, run in by_type.items()
+        for kind, receipt_keys in receipt_keys_by_type.items()
     ]
     try:
         results = await _send_settle_request(parts, request, settlements)
     except StreamlogError as error:
-        if error.reason is not Reason.INVALID_REQUEST or REJECT not in by_type:
+        if error.reason is not Reason.INVALID_REQUEST or REJECT not in receipt_keys_by_type:
             raise
         settlements[0].disposition = pb.DISPOSITION_ACK  # No dead.letter.topic: as in Kafka.
         results = await _send_settle_request(parts, request, settlements)
-    late: dict[Partition, PartitionOutcome] = {}
-    in_order = (each for run in by_type.values() for each in run)
-    for (partition, offset), result in zip(in_order, results, strict=True):
+    errors_by_partition: dict[Partition, PartitionOutcome] = {}
+    ordered_receipt_keys = (
+        receipt_key
+        for receipt_keys in receipt_keys_by_type.values()
+        for receipt_key in receipt_keys
+    )
+    for (partition, offset), result in zip(ordered_receipt_keys, results, strict=True):
         del session.receipts[partition, offset]
         if result != pb.SETTLE_RESULT_OK:
-            late[partition] = _NOT_ACQUIRED_ERROR
-    return late
+            errors_by_partition[partition] = _NOT_ACQUIRED_ERROR
+    return errors_by_partition
 
 
 async def _send_settle_request(

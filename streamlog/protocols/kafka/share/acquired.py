@@ -26,23 +26,28 @@ def encode_acquired_records(
 
     Each run of consecutive offsets with the same delivery count becomes one batch and one range.
     """
-    by_offset = sorted({each.offset: each for each in messages}.items())
+    messages_by_offset = sorted({message.offset: message for message in messages}.items())
     batches = []
     ranges = []
-    for (_, deliveries), found in groupby(
-        enumerate(by_offset), lambda each: (each[1][0] - each[0], each[1][1].deliveries)
+    for (_, delivery_count), run_entries in groupby(
+        enumerate(messages_by_offset),
+        lambda entry: (entry[1][0] - entry[0], entry[1][1].deliveries),
     ):
-        run = [message for _, (_, message) in found]
-        first = run[0]
-        record_set = RecordSet(records=[each.record for each in run])
-        times_ms = [each.timestamp_ms for each in run]
+        run_messages = [message for _, (_, message) in run_entries]
+        first_message = run_messages[0]
+        record_set = RecordSet(records=[message.record for message in run_messages])
+        times_ms = [message.timestamp_ms for message in run_messages]
         for record, time_ms in zip(record_set.records, times_ms, strict=True):
             record.timestamp_delta_ms = time_ms - times_ms[0]
-        native = record_set.SerializeToString()
-        records = compiled.codec.native_to_kafka(native) if compiled.codec else None
-        records = records or native_to_kafka(native)
-        batches.append(build_batch(first.offset, times_ms, records))
+        native_payload = record_set.SerializeToString()
+        records = compiled.codec.native_to_kafka(native_payload) if compiled.codec else None
+        records = records or native_to_kafka(native_payload)
+        batches.append(build_batch(first_message.offset, times_ms, records))
         ranges.append(
-            AcquiredRecords(first.offset, run[-1].offset, min(deliveries, DELIVERY_COUNT_MAX))
+            AcquiredRecords(
+                first_message.offset,
+                run_messages[-1].offset,
+                min(delivery_count, DELIVERY_COUNT_MAX),
+            )
         )
     return b"".join(batches), ranges

@@ -72,20 +72,22 @@ class ShareGroupAdmin:
                 continue
             group.assignor_name = ASSIGNOR
             group.group_epoch = group.assignment_epoch = max(
-                (each.member_epoch for each in group.members), default=1
+                (member.member_epoch for member in group.members), default=1
             )
             for member in group.members:
                 member.assignment.topic_partitions = [
                     describe.TopicPartitions(
-                        kafka_topic_uuid(self._view, each.topic_id),
-                        each.name,
-                        range(len(each.partitions)),
+                        kafka_topic_uuid(self._view, topic.topic_id),
+                        topic.name,
+                        range(len(topic.partitions)),
                     )
-                    for each in filter(None, map(self._view.topic, member.subscribed_topic_names))
+                    for topic in filter(None, map(self._view.topic, member.subscribed_topic_names))
                 ]
             if request.body.include_authorized_operations:
-                allowed = authorized_operations(self._view, call, ResourceType.GROUP, name)
-                group.authorized_operations = allowed
+                allowed_operations = authorized_operations(
+                    self._view, call, ResourceType.GROUP, name
+                )
+                group.authorized_operations = allowed_operations
         return describe.ShareGroupDescribeResponse(groups=groups)
 
     async def describe_offsets(
@@ -96,29 +98,40 @@ class ShareGroupAdmin:
         As in Kafka, an unknown group has no offsets and no error.
         """
         groups = []
-        for name, wanted in {each.group_id: each.topics for each in request.body.groups}.items():
+        for name, requested_topics in {
+            requested_group.group_id: requested_group.topics
+            for requested_group in request.body.groups
+        }.items():
             await asyncio.sleep(0)
             groups.append(group := offsets.DescribeShareGroupOffsetsResponseGroup(name))
             try:
-                bound = bound_topics(await self._queue_definition(request, name))
-                starts = await self.directory.start_offsets(name)
+                bound_topic_names = bound_topics(await self._queue_definition(request, name))
+                start_offsets = await self.directory.start_offsets(name)
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_QUEUE:
                     group.error_code = kafka_error_code(error, coordinator=True)
                     group.error_message = error.message
                     continue
-                bound = []
-                starts = {}
-            if wanted is None:
-                seen = filter(
-                    None, map(self._view.topic, filter(request.call.permit.allows, bound))
+                bound_topic_names = []
+                start_offsets = {}
+            if requested_topics is None:
+                visible_topics = filter(
+                    None,
+                    map(self._view.topic, filter(request.call.permit.allows, bound_topic_names)),
                 )
-                named = [(each.name, range(len(each.partitions))) for each in seen]
-                group.topics = [self._topic_start_offsets(request, *each, starts) for each in named]
+                partitions_by_topic = [
+                    (topic.name, range(len(topic.partitions))) for topic in visible_topics
+                ]
+                group.topics = [
+                    self._topic_start_offsets(request, *topic_entry, start_offsets)
+                    for topic_entry in partitions_by_topic
+                ]
             else:
                 group.topics = [
-                    self._topic_start_offsets(request, each.topic_name, each.partitions, starts)
-                    for each in wanted
+                    self._topic_start_offsets(
+                        request, topic.topic_name, topic.partitions, start_offsets
+                    )
+                    for topic in requested_topics
                 ]
         return offsets.DescribeShareGroupOffsetsResponse(groups=groups)
 
@@ -157,26 +170,33 @@ class ShareGroupAdmin:
         """
         name = request.body.group_id
         definition = await self._require_empty_share_group(request, name)
-        bound = bound_topics(definition)
+        bound_topic_names = bound_topics(definition)
         results = []
-        for each in dict.fromkeys(each.topic_name for each in request.body.topics):
-            results.append(result := forget.DeleteShareGroupOffsetsResponseTopic(each))
+        for topic_name in dict.fromkeys(topic.topic_name for topic in request.body.topics):
+            results.append(result := forget.DeleteShareGroupOffsetsResponseTopic(topic_name))
             try:
-                request.call.permit.require(each)
-                if not (topic := self._view.topic(each)) or each not in bound:
-                    why = f"the share group has no offsets of topic {each[:249]!r}"
-                    raise StreamlogError(Reason.UNKNOWN_TOPIC, why)
+                request.call.permit.require(topic_name)
+                if (
+                    not (topic := self._view.topic(topic_name))
+                    or topic_name not in bound_topic_names
+                ):
+                    error_message = f"the share group has no offsets of topic {topic_name[:249]!r}"
+                    raise StreamlogError(Reason.UNKNOWN_TOPIC, error_message)
                 result.topic_id = kafka_topic_uuid(self._view, topic.topic_id)
             except StreamlogError as error:
                 result.error_code = kafka_error_code(error)
                 result.error_message = error.message
-        if deleted := {each.topic_name for each in results if not each.error_code}:
-            if kept := [each for each in definition.bindings if each.topic not in deleted]:
-                native_request = pb.AlterQueueRequest(queue=name, definition={"bindings": kept})
+        if deleted_topics := {result.topic_name for result in results if not result.error_code}:
+            if remaining_bindings := [
+                binding for binding in definition.bindings if binding.topic not in deleted_topics
+            ]:
+                native_request = pb.AlterQueueRequest(
+                    queue=name, definition={"bindings": remaining_bindings}
+                )
                 await request.call_native("AlterQueue", native_request, pb.AlterQueueResponse)
             else:
-                purge = pb.PurgeQueueRequest(queue=name)
-                await request.call_native("PurgeQueue", purge, pb.PurgeQueueResponse)
+                purge_request = pb.PurgeQueueRequest(queue=name)
+                await request.call_native("PurgeQueue", purge_request, pb.PurgeQueueResponse)
         return forget.DeleteShareGroupOffsetsResponse(responses=results)
 
     async def delete(self, request: KafkaRequest[Any], name: str) -> None:
@@ -195,8 +215,10 @@ class ShareGroupAdmin:
         """
         definition = await self._queue_definition(request, name)
         if SHARE_GROUP_LABEL not in definition.labels:
-            why = f"no share consumer created the queue {name}: change it with `streamlog queue`"
-            raise StreamlogError(Reason.UNKNOWN_GROUP, why)
+            error_message = (
+                f"no share consumer created the queue {name}: change it with `streamlog queue`"
+            )
+            raise StreamlogError(Reason.UNKNOWN_GROUP, error_message)
         if (await self.directory.describe_group(name)).group_state != EMPTY:
             raise StreamlogError(Reason.GROUP_NOT_EMPTY, f"share group {name} still has members")
         return definition

@@ -81,28 +81,32 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_TIMEOUT_MS / 1_000):
-                    to = await self._partition_of(group)
-                    await self._call_coordinator(to, "ReportShareMember", payload, Empty)
+                    coordinator_partition = await self._partition_of(group)
+                    await self._call_coordinator(
+                        coordinator_partition, "ReportShareMember", payload, Empty
+                    )
         except StreamlogError as error:
             if error.reason is Reason.INTERNAL_ERROR:
                 self._reports_paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
 
     async def describe_group(self, name: str) -> DescribedGroup:
         """Return a group's state and members, without their assignments. Raises StreamlogError."""
-        to = await self._partition_of(name)
+        coordinator_partition = await self._partition_of(name)
         return _decode_group(
             await self._call_coordinator(
-                to, "DescribeShareGroup", StringValue(value=name), BytesValue
+                coordinator_partition, "DescribeShareGroup", StringValue(value=name), BytesValue
             )
         )
 
     async def start_offsets(self, name: str) -> dict[PartitionId, int]:
         """Return the share group's start offset in each partition: its first unfinished record."""
-        to = await self._partition_of(name)
+        coordinator_partition = await self._partition_of(name)
         payload = await self._call_coordinator(
-            to, "ShareStartOffsets", StringValue(value=name), QueueChange
+            coordinator_partition, "ShareStartOffsets", StringValue(value=name), QueueChange
         )
-        return {(each.topic_id, each.partition): each.offsets[0] for each in payload.cursors}
+        return {
+            (cursor.topic_id, cursor.partition): cursor.offsets[0] for cursor in payload.cursors
+        }
 
     # At the coordinator.
 
@@ -116,9 +120,9 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
 
     def _live_members(self, queue: RunningQueue) -> dict[str, tuple[Member, float]]:
         members = self._members.get(queue, {})
-        oldest_ms = self._clock.monotonic_ms() - MEMBER_TIMEOUT_MS
-        while members and members[first := next(iter(members))][1] < oldest_ms:
-            del members[first]
+        cutoff_ms = self._clock.monotonic_ms() - MEMBER_TIMEOUT_MS
+        while members and members[oldest_member_id := next(iter(members))][1] < cutoff_ms:
+            del members[oldest_member_id]
         return members
 
     async def _handle_member_report(self, partition: LocalPartition, payload: BytesValue) -> Empty:
@@ -130,8 +134,10 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
         members = self._members[queue] = self._live_members(queue)
         members.pop(member.member_id, None)
         if member.member_epoch != LEAVE_EPOCH and len(members) < LISTED_MEMBERS_MAX:
-            names = member.subscribed_topic_names
-            member.subscribed_topic_names = [each for each in queue.topics if each in names]
+            subscribed_topics = member.subscribed_topic_names
+            member.subscribed_topic_names = [
+                topic for topic in queue.topics if topic in subscribed_topics
+            ]
             members[member.member_id] = member, self._clock.monotonic_ms()
         return Empty()
 
@@ -147,13 +153,15 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
     async def _handle_start_offsets(
         self, partition: LocalPartition, name: StringValue
     ) -> QueueChange:
-        stored = await self._local_coordinator(partition).read(lambda state: state.get(name.value))
-        if stored is None:
+        queue_state = await self._local_coordinator(partition).read(
+            lambda state: state.get(name.value)
+        )
+        if queue_state is None:
             raise unknown_native_queue(name.value)
         return QueueChange(
             cursors=[
                 {"topic_id": topic_id, "partition": number, "offsets": [offset]}
-                for (topic_id, number), offset in sorted(stored.first_unfinished().items())
+                for (topic_id, number), offset in sorted(queue_state.first_unfinished().items())
             ]
         )
 

@@ -82,31 +82,33 @@ class ShareHeartbeatHandler:
                 body.group_id, Member(body.member_id, None, LEAVE_EPOCH)
             )
             return response
-        member = consumer.membership = _updated_membership(body, consumer.membership)
-        for name in member.topics:
+        membership = consumer.membership = _updated_membership(body, consumer.membership)
+        for name in membership.topics:
             request.call.permit.require(name)
-        topics = list(filter(None, map(view.topic, member.topics)))
-        assigned = {each.topic_id: len(each.partitions) for each in topics}
+        topics = list(filter(None, map(view.topic, membership.topics)))
+        partition_counts = {topic.topic_id: len(topic.partitions) for topic in topics}
         now_ms = self._node_services.clock.monotonic_ms()
         if topics and (
-            assigned != member.assigned_partition_counts
-            or now_ms > member.checked_at_ms + QUEUE_CHECK_INTERVAL_MS
+            partition_counts != membership.assigned_partition_counts
+            or now_ms > membership.checked_at_ms + QUEUE_CHECK_INTERVAL_MS
         ):
-            await self._create_queue_or_bind_topics(request, [each.name for each in topics])
-            member.checked_at_ms = now_ms
-        if assigned != member.assigned_partition_counts:
-            member.assigned_partition_counts = assigned
+            await self._create_queue_or_bind_topics(request, [topic.name for topic in topics])
+            membership.checked_at_ms = now_ms
+        if partition_counts != membership.assigned_partition_counts:
+            membership.assigned_partition_counts = partition_counts
             response.member_epoch += 1
             response.assignment = Assignment(
                 [
-                    TopicPartitions(kafka_topic_uuid(view, id_), range(n))
-                    for id_, n in assigned.items()
+                    TopicPartitions(kafka_topic_uuid(view, topic_id), range(partition_count))
+                    for topic_id, partition_count in partition_counts.items()
                 ]
             )
         response.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS
         client = to_printable(request.call.client_id), to_printable(request.call.peer)
-        listed = Member(body.member_id, member.rack, response.member_epoch, *client, member.topics)
-        await self._directory.report_member(body.group_id, listed)
+        reported_member = Member(
+            body.member_id, membership.rack, response.member_epoch, *client, membership.topics
+        )
+        await self._directory.report_member(body.group_id, reported_member)
         return response
 
     def error_response(
@@ -133,71 +135,79 @@ class ShareHeartbeatHandler:
 
         Creating or altering the queue requires the permissions of the heartbeat's user.
         """
-        if (found := await _find_queue_definition(request)) and {*topics} <= {*bound_topics(found)}:
+        if (definition := await _find_queue_definition(request)) and {*topics} <= {
+            *bound_topics(definition)
+        }:
             return
         name = request.body.group_id
         try:
             async with self._queue_change_lock:
-                if found := await _find_queue_definition(request):
-                    await _bind_missing_topics(request, found, topics)
+                if definition := await _find_queue_definition(request):
+                    await _bind_missing_topics(request, definition, topics)
                 else:
                     await _create_queue(request, topics)
         except StreamlogError as error:
             if error.reason is not Reason.PERMISSION_DENIED:
                 raise
-            how = f"`streamlog queue {'alter' if found else 'create'} {name} --topic {topics[0]}`"
-            why = f"{error.message}, so somebody else must run {how}"
-            raise StreamlogError(error.reason, why, {"resource_type": "GROUP"}) from None
+            command = f"`streamlog queue {'alter' if definition else 'create'} {name} --topic {topics[0]}`"
+            error_message = f"{error.message}, so somebody else must run {command}"
+            raise StreamlogError(error.reason, error_message, {"resource_type": "GROUP"}) from None
 
 
 def _updated_membership(
-    body: ShareGroupHeartbeatRequest, known: ShareMembership | None
+    body: ShareGroupHeartbeatRequest, current_membership: ShareMembership | None
 ) -> ShareMembership:
-    """Return the member's subscription after a heartbeat: a new one if it names topics, or else `known`.
+    """Return the member's subscription after a heartbeat: a new one if it names topics, or else `current_membership`.
 
     Clients name their topics only after a change or a lost response.
     """
-    names = body.subscribed_topic_names
-    if body.member_epoch == JOIN_EPOCH and not names:
+    topic_names = body.subscribed_topic_names
+    if body.member_epoch == JOIN_EPOCH and not topic_names:
         raise invalid_request_error("a member that joins (epoch 0) must name topics")
-    if names is not None:
-        check_range("the number of topics", len(names), 0, BINDINGS_MAX)
-        for name in names:
+    if topic_names is not None:
+        check_range("the number of topics", len(topic_names), 0, BINDINGS_MAX)
+        for name in topic_names:
             check_topic_name(name)
-        rack = to_printable(body.rack_id) if body.rack_id else known.rack if known else None
-        return ShareMembership(tuple(dict.fromkeys(names)), rack)
-    if known is None:
+        rack = (
+            to_printable(body.rack_id)
+            if body.rack_id
+            else current_membership.rack
+            if current_membership
+            else None
+        )
+        return ShareMembership(tuple(dict.fromkeys(topic_names)), rack)
+    if current_membership is None:
         raise StreamlogError(Reason.UNKNOWN_MEMBER, "the member must join on this connection first")
-    return known
+    return current_membership
 
 
 async def _find_queue_definition(request: HeartbeatRequest) -> pb.QueueDefinition | None:
     native_request = pb.DescribeQueueRequest(queue=request.body.group_id)
     try:
-        described = await request.call_native(
+        response = await request.call_native(
             "DescribeQueue", native_request, pb.DescribeQueueResponse
         )
     except StreamlogError as error:
         if error.reason is not Reason.UNKNOWN_QUEUE:
             raise
         return None
-    return described.queue.definition
+    return response.queue.definition
 
 
 async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
     name = request.body.group_id
     definition = pb.QueueDefinition(
-        bindings=[pb.Binding(topic=each) for each in topics],
+        bindings=[pb.Binding(topic=topic) for topic in topics],
         settings={**KAFKA_LIKE_QUEUE_SETTINGS, DEAD_LETTER_TOPIC: f"{name}.dlq"},
         labels={SHARE_GROUP_LABEL: "true"},
     )
     native_request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
     await request.call_native("CreateQueue", native_request, pb.CreateQueueResponse)
-    dead_letters = admin.CreateTopicRequest(
+    dead_letter_request = admin.CreateTopicRequest(
         name=f"{name}.dlq", partition_count=1, config={"retention.ms": "-1"}
     )
     try:
-        await request.call_native("CreateTopic", dead_letters, admin.CreateTopicResponse)
+        await request.call_native("CreateTopic", dead_letter_request, admin.CreateTopicResponse)
     except StreamlogError as error:
         if error.reason is not Reason.TOPIC_EXISTS:
             raise
@@ -207,20 +217,20 @@ async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
 
 
 async def _bind_missing_topics(
-    request: HeartbeatRequest, found: pb.QueueDefinition, topics: list[str]
+    request: HeartbeatRequest, definition: pb.QueueDefinition, topics: list[str]
 ) -> None:
     name = request.body.group_id
-    bound = bound_topics(found)
-    if not (missing := [each for each in topics if each not in bound]):
+    bound_topic_names = bound_topics(definition)
+    if not (missing_topics := [topic for topic in topics if topic not in bound_topic_names]):
         return
     if (
-        SHARE_GROUP_LABEL not in found.labels
+        SHARE_GROUP_LABEL not in definition.labels
     ):  # Its other workers would get records that they do not expect.
         raise invalid_request_error(
-            f"queue {name} reads {', '.join(bound)}, not {missing[0]}: use another group.id, or"
+            f"queue {name} reads {', '.join(bound_topic_names)}, not {missing_topics[0]}: use another group.id, or"
             f" bind the topic with `streamlog queue alter {name}`"
         )
-    bindings = [*found.bindings, *(pb.Binding(topic=each) for each in missing)]
+    bindings = [*definition.bindings, *(pb.Binding(topic=topic) for topic in missing_topics)]
     native_request = pb.AlterQueueRequest(
         queue=name, definition={"bindings": bindings}, from_end=True
     )

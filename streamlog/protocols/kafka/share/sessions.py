@@ -49,48 +49,61 @@ async def fetch_records(
     except _SessionRefused as refusal:
         return share_fetch.ShareFetchResponse(0, *refusal.args)
     outcomes = await settle_acknowledgements(parts, request, session)
-    answers = {
-        at: share_fetch.PartitionData(at[1], 0, None, *outcome) for at, outcome in outcomes.items()
+    results_by_partition = {
+        partition: share_fetch.PartitionData(partition[1], 0, None, *outcome)
+        for partition, outcome in outcomes.items()
     }
 
-    def answer(at: Partition) -> share_fetch.PartitionData:
-        return answers.setdefault(at, share_fetch.PartitionData(at[1]))
+    def answer(partition: Partition) -> share_fetch.PartitionData:
+        return results_by_partition.setdefault(partition, share_fetch.PartitionData(partition[1]))
 
     response = share_fetch.ShareFetchResponse()
     if body.share_session_epoch != CLOSE_EPOCH:
-        wanted: dict[int, list[int]] = {}
-        for uuid, run in group_by(
-            _update_session_partitions(request, session, outcomes), lambda at: at[0]
+        partitions_by_topic_id: dict[int, list[int]] = {}
+        for uuid, partitions in group_by(
+            _update_session_partitions(request, session, outcomes), lambda partition: partition[0]
         ).items():
             topic = topic_by_uuid(view, uuid)
-            for at in run:
+            for partition in partitions:
                 if topic is None:
-                    answer(at).error_code = ErrorCode.UNKNOWN_TOPIC_ID
+                    answer(partition).error_code = ErrorCode.UNKNOWN_TOPIC_ID
                 elif not request.call.permit.allows(topic.name):
-                    answer(at).error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-                elif not 0 <= at[1] < len(topic.partitions):
-                    answer(at).error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                    answer(partition).error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                elif not 0 <= partition[1] < len(topic.partitions):
+                    answer(partition).error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 else:
-                    wanted.setdefault(topic.topic_id, []).append(at[1])
+                    partitions_by_topic_id.setdefault(topic.topic_id, []).append(partition[1])
         try:
-            received = await _receive_from_queue(parts, request, wanted)
+            receive_response = await _receive_from_queue(parts, request, partitions_by_topic_id)
         except StreamlogError as error:
-            received, code = pb.ReceiveResponse(), _share_fetch_error_code(error)
-            for at in session.partitions:
-                answer(at).error_code = code
-                answer(at).error_message = error.message
-        response.acquisition_lock_timeout_ms = received.lease_ms
-        places = group_by(received.messages, lambda each: (each.topic, each.partition))
-        for (name, number), messages in places.items():
+            receive_response, code = pb.ReceiveResponse(), _share_fetch_error_code(error)
+            for partition in session.partitions:
+                answer(partition).error_code = code
+                answer(partition).error_message = error.message
+        response.acquisition_lock_timeout_ms = receive_response.lease_ms
+        messages_by_partition = group_by(
+            receive_response.messages, lambda message: (message.topic, message.partition)
+        )
+        for (name, number), messages in messages_by_partition.items():
             if topic := view.topic(name):
-                at = kafka_topic_uuid(view, topic.topic_id), number
-                answer(at).records, answer(at).acquired_records = encode_acquired_records(messages)
-                session.receipts.update(((at, each.offset), each.receipt) for each in messages)
-        for key in list(islice(session.receipts, max(0, len(session.receipts) - RECEIPTS_MAX))):
-            del session.receipts[key]
+                partition = kafka_topic_uuid(view, topic.topic_id), number
+                answer(partition).records, answer(partition).acquired_records = (
+                    encode_acquired_records(messages)
+                )
+                session.receipts.update(
+                    ((partition, message.offset), message.receipt) for message in messages
+                )
+        for receipt_key in list(
+            islice(session.receipts, max(0, len(session.receipts) - RECEIPTS_MAX))
+        ):
+            del session.receipts[receipt_key]
     response.responses = [
-        share_fetch.ShareFetchableTopicResponse(uuid, [answers[at] for at in run])
-        for uuid, run in group_by(answers, lambda at: at[0]).items()
+        share_fetch.ShareFetchableTopicResponse(
+            uuid, [results_by_partition[partition] for partition in partitions]
+        )
+        for uuid, partitions in group_by(
+            results_by_partition, lambda partition: partition[0]
+        ).items()
     ]
     return response
 
@@ -107,9 +120,13 @@ async def acknowledge(
     return share_acknowledge.ShareAcknowledgeResponse(
         responses=[
             share_acknowledge.ShareAcknowledgeTopicResponse(
-                uuid, [share_acknowledge.PartitionData(at[1], *outcomes[at]) for at in run]
+                uuid,
+                [
+                    share_acknowledge.PartitionData(partition[1], *outcomes[partition])
+                    for partition in partitions
+                ],
             )
-            for uuid, run in group_by(outcomes, lambda at: at[0]).items()
+            for uuid, partitions in group_by(outcomes, lambda partition: partition[0]).items()
         ]
     )
 
@@ -126,9 +143,13 @@ def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSess
     consumer = request.share_consumer.switch_to_member(body.group_id, body.member_id)
     if epoch == OPEN_EPOCH:
         if not may_open:
-            why = "only ShareFetch opens a session"
-            raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
-        if any(each.acknowledgement_batches for topic in body.topics for each in topic.partitions):
+            error_message = "only ShareFetch opens a session"
+            raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, error_message)
+        if any(
+            partition.acknowledgement_batches
+            for topic in body.topics
+            for partition in topic.partitions
+        ):
             raise invalid_request_error(
                 "a request that opens a session (epoch 0) cannot acknowledge records"
             )
@@ -136,13 +157,13 @@ def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSess
             receipts=consumer.session.receipts if consumer.session else {}
         )
     if (session := consumer.session) is None:
-        why = "the member has no session on this connection"
-        raise _SessionRefused(ErrorCode.SHARE_SESSION_NOT_FOUND, why)
+        error_message = "the member has no session on this connection"
+        raise _SessionRefused(ErrorCode.SHARE_SESSION_NOT_FOUND, error_message)
     if epoch == CLOSE_EPOCH:
         consumer.session = None
-    elif epoch not in (OPEN_EPOCH, expected := session.epoch % (2**31 - 1) + 1):
-        why = f"the session's epoch is {epoch}, but {expected} was expected"
-        raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, why)
+    elif epoch not in (OPEN_EPOCH, expected_epoch := session.epoch % (2**31 - 1) + 1):
+        error_message = f"the session's epoch is {epoch}, but {expected_epoch} was expected"
+        raise _SessionRefused(ErrorCode.INVALID_SHARE_SESSION_EPOCH, error_message)
     session.epoch = epoch
     return session
 
@@ -150,10 +171,10 @@ def _advance_session(request: KafkaRequest[Any], *, may_open: bool) -> ShareSess
 def _update_session_partitions(
     request: KafkaRequest[share_fetch.ShareFetchRequest],
     session: ShareSession,
-    named: Iterable[Partition],
+    requested_partitions: Iterable[Partition],
 ) -> Iterable[Partition]:
-    """Add the `named` partitions to the share session, remove the forgotten ones, and return all."""
-    session.partitions.update(dict.fromkeys(named))
+    """Add the requested partitions to the share session, remove the forgotten ones, and return all."""
+    session.partitions.update(dict.fromkeys(requested_partitions))
     for topic in request.body.forgotten_topics_data:
         for number in topic.partitions:
             session.partitions.pop((topic.topic_id, number), None)
@@ -166,20 +187,27 @@ def _update_session_partitions(
 async def _receive_from_queue(
     parts: KafkaNodeServices,
     request: KafkaRequest[share_fetch.ShareFetchRequest],
-    wanted: dict[int, list[int]],
+    partitions_by_topic_id: dict[int, list[int]],
 ) -> pb.ReceiveResponse:
     body = request.body
     call = request.call
-    if not wanted or min(body.max_records, body.max_bytes) <= 0 or request.record_bytes_max == 0:
+    if (
+        not partitions_by_topic_id
+        or min(body.max_records, body.max_bytes) <= 0
+        or request.record_bytes_max == 0
+    ):
         return pb.ReceiveResponse()
     receive_request = pb.ReceiveRequest(
         queue=body.group_id,
         max_messages=min(body.max_records, limits.RECEIVE_MESSAGES_MAX),
         wait_ms=min(max(body.max_wait_ms, 0), limits.RECEIVE_WAIT_MS_MAX),
-        partitions=[{"topic_id": id_, "partitions": numbers} for id_, numbers in wanted.items()],
+        partitions=[
+            {"topic_id": topic_id, "partitions": numbers}
+            for topic_id, numbers in partitions_by_topic_id.items()
+        ],
     )
     try:
-        answer = await parts.queues.service.forward(
+        encoded_response = await parts.queues.service.forward(
             "Receive", call, receive_request.SerializeToString()
         )
     except Exception as error:
@@ -187,7 +215,7 @@ async def _receive_from_queue(
         raise to_streamlog_error(error) from None
     if isinstance(call.permit, UserPermit):  # A long poll may outlast a permission.
         call.permit.recheck_permissions()
-    return pb.ReceiveResponse.FromString(answer)
+    return pb.ReceiveResponse.FromString(encoded_response)
 
 
 def _share_fetch_error_code(error: StreamlogError) -> ErrorCode:

@@ -42,12 +42,12 @@ async def list_transactions(
     """
     body = request.body
     now_ms = parts.clock.wall_ms()
-    states = frozenset(body.state_filters)
+    state_filters = frozenset(body.state_filters)
     producer_ids = frozenset(body.producer_id_filters)
 
     def is_shown(entry: Entry) -> bool:
         return (
-            (not states or STATE_NAME_BY_PHASE[entry.phase] in states)
+            (not state_filters or STATE_NAME_BY_PHASE[entry.phase] in state_filters)
             and (not producer_ids or entry.producer.producer_id in producer_ids)
             and (
                 body.duration_filter < 0
@@ -56,11 +56,11 @@ async def list_transactions(
             and request.call.permit.allows(entry.transactional_id)
         )
 
-    shown = []
+    transaction_states = []
     for coordinator in parts.transactions.coordinators():
         if coordinator.group.role is Role.LEADER:
             for bucket in (await coordinator.current_state()).buckets:
-                shown += [
+                transaction_states += [
                     listed.TransactionState(
                         name, entry.producer.producer_id, STATE_NAME_BY_PHASE[entry.phase]
                     )
@@ -69,8 +69,10 @@ async def list_transactions(
                 ]
                 if bucket:
                     await asyncio.sleep(0)
-    unknown = [each for each in body.state_filters if each not in _KNOWN_STATES]
-    return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=shown)
+    unknown_states = [state for state in body.state_filters if state not in _KNOWN_STATES]
+    return listed.ListTransactionsResponse(
+        unknown_state_filters=unknown_states, transaction_states=transaction_states
+    )
 
 
 def list_transactions_error_response(
@@ -104,18 +106,20 @@ async def describe_transactions(
 
 
 def _describe_transaction(
-    parts: KafkaNodeServices, name: str, entry: Entry | None
+    parts: KafkaNodeServices, transactional_id: str, entry: Entry | None
 ) -> described.TransactionState:
     if entry is None:
-        return described.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, name)
+        return described.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
     topics = [
-        described.TopicData(topic.name, [number for _, number in pairs])
-        for topic_id, pairs in groupby(sorted(entry.partitions), lambda pair: pair[0])
+        described.TopicData(topic.name, [number for _, number in partitions])
+        for topic_id, partitions in groupby(
+            sorted(entry.partitions), lambda partition: partition[0]
+        )
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None
     ]
     return described.TransactionState(
         ErrorCode.NONE,
-        name,
+        transactional_id,
         STATE_NAME_BY_PHASE[entry.phase],
         entry.timeout_ms,
         entry.began_at_ms if entry.serial else -1,
@@ -146,21 +150,21 @@ async def describe_producers(
 
 
 def _producer_states(partition: LocalPartition) -> list[producers.ProducerState]:
-    found = {}
+    states_by_producer_id = {}
     for producer_id, (epoch, batches) in partition.log.segment_log.state.producers().items():
-        last = batches[-1]
-        found[producer_id] = producers.ProducerState(
-            producer_id, epoch, last.last_sequence, last.max_timestamp_ms, _NO_EPOCH
+        last_batch = batches[-1]
+        states_by_producer_id[producer_id] = producers.ProducerState(
+            producer_id, epoch, last_batch.last_sequence, last_batch.max_timestamp_ms, _NO_EPOCH
         )
-    for producer_id, each in partition.transactions.table().open.items():
-        state = found.get(producer_id)
-        if state is None or state.producer_epoch != each.epoch:
+    for producer_id, transaction in partition.transactions.table().open.items():
+        state = states_by_producer_id.get(producer_id)
+        if state is None or state.producer_epoch != transaction.epoch:
             state = producers.ProducerState(
-                producer_id, each.epoch, -1, each.began_at_ms, _NO_EPOCH
+                producer_id, transaction.epoch, -1, transaction.began_at_ms, _NO_EPOCH
             )
-        state.current_txn_start_offset = partition.creation.offset_at(each.position)
-        found[producer_id] = state
-    return list(found.values())
+        state.current_txn_start_offset = partition.creation.offset_at(transaction.position)
+        states_by_producer_id[producer_id] = state
+    return list(states_by_producer_id.values())
 
 
 async def abort_transactions(
@@ -182,19 +186,24 @@ async def abort_transactions(
 
 
 async def _abort_in_partition(
-    parts: KafkaNodeServices, name: str, number: int, marker: markers.WritableTxnMarker
+    parts: KafkaNodeServices,
+    topic_name: str,
+    partition_number: int,
+    marker: markers.WritableTxnMarker,
 ) -> None:
-    if (topic := parts.cluster.view.topic(name)) is None:
-        raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
-    partition = parts.data.partitions.find_leader_in_topic(topic, number)
+    if (topic := parts.cluster.view.topic(topic_name)) is None:
+        raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {topic_name[:249]!r}")
+    partition = parts.data.partitions.find_leader_in_topic(topic, partition_number)
     if marker.transaction_result:
         raise StreamlogError(Reason.INVALID_REQUEST, "only its producer can commit a transaction")
     await partition.last_offset()  # A deposed leader might not know of the transaction.
-    if (found := partition.transactions.table().open.get(marker.producer_id)) is None:
+    if (transaction := partition.transactions.table().open.get(marker.producer_id)) is None:
         return
-    if found.epoch != marker.producer_epoch:
-        raise StreamlogError(Reason.PRODUCER_FENCED, f"the transaction has the epoch {found.epoch}")
-    await parts.transactions.writes.abort(partition, found)
+    if transaction.epoch != marker.producer_epoch:
+        raise StreamlogError(
+            Reason.PRODUCER_FENCED, f"the transaction has the epoch {transaction.epoch}"
+        )
+    await parts.transactions.writes.abort(partition, transaction)
 
 
 def abort_error_response(
@@ -220,13 +229,14 @@ def _write_txn_markers_response(
 ) -> markers.WriteTxnMarkersResponse:
     def of_topic(topic: markers.WritableTxnMarkerTopic) -> markers.WritableTxnMarkerTopicResult:
         results = [
-            markers.WritableTxnMarkerPartitionResult(n, code) for n in topic.partition_indexes
+            markers.WritableTxnMarkerPartitionResult(number, code)
+            for number in topic.partition_indexes
         ]
         return markers.WritableTxnMarkerTopicResult(topic.name, results)
 
     return markers.WriteTxnMarkersResponse(
         [
-            markers.WritableTxnMarkerResult(each.producer_id, list(map(of_topic, each.topics)))
-            for each in body.markers
+            markers.WritableTxnMarkerResult(marker.producer_id, list(map(of_topic, marker.topics)))
+            for marker in body.markers
         ]
     )

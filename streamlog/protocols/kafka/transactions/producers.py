@@ -52,17 +52,24 @@ async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _Ini
     """Handle InitProducerId: allocate a producer id, or raise the epoch of a transactional producer."""
     body = request.body
     user = request.call.principal.user
-    if (name := body.transactional_id) is None:  # Such producers raise their own epochs.
+    if (
+        transactional_id := body.transactional_id
+    ) is None:  # Such producers raise their own epochs.
         response = await request.call_native(
             "InitProducer", InitProducerRequest(), InitProducerResponse
         )
         return _InitResponse(
             producer_id=response.producer_id, producer_epoch=response.producer_epoch
         )
-    require_permission(request.call, WRITE_TRANSACTIONS, name)
-    resumes = None if body.producer_id < 0 else producer_of(body.producer_id, body.producer_epoch)
+    require_permission(request.call, WRITE_TRANSACTIONS, transactional_id)
+    resumed_producer = (
+        None if body.producer_id < 0 else producer_of(body.producer_id, body.producer_epoch)
+    )
     producer = await parts.transactions.routing.call(
-        name, lambda at: at.init_producer(name, body.transaction_timeout_ms, user, resumes)
+        transactional_id,
+        lambda coordinator: coordinator.init_producer(
+            transactional_id, body.transaction_timeout_ms, user, resumed_producer
+        ),
     )
     return _InitResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
@@ -84,21 +91,28 @@ async def add_partitions(
     """Handle AddPartitionsToTxn. If any partition is unknown or forbidden, none is added."""
     body = request.body
     partitions = []
-    refused: _PartitionErrors = {}
+    errors_by_partition: _PartitionErrors = {}
     for topic in body.v3_and_below_topics:
-        found = offsets.find_partitions(parts, request.call, topic.name, [*topic.partitions])
-        for number, each in found.items():
-            if isinstance(each, ErrorCode):
-                refused[topic.name, number] = each
+        lookups = offsets.find_partitions(parts, request.call, topic.name, [*topic.partitions])
+        for partition_number, partition_or_error in lookups.items():
+            if isinstance(partition_or_error, ErrorCode):
+                errors_by_partition[topic.name, partition_number] = partition_or_error
             else:
-                partitions.append((int(each.topic_id), int(each.partition)))
-    if refused:
-        return _add_partitions_response(request, ErrorCode.OPERATION_NOT_ATTEMPTED, refused)
-    name = body.v3_and_below_transactional_id
+                partitions.append(
+                    (int(partition_or_error.topic_id), int(partition_or_error.partition))
+                )
+    if errors_by_partition:
+        return _add_partitions_response(
+            request, ErrorCode.OPERATION_NOT_ATTEMPTED, errors_by_partition
+        )
+    transactional_id = body.v3_and_below_transactional_id
     producer = producer_of(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch)
-    await _close_if_outdated_connection(parts, request, name)
+    await _close_if_outdated_connection(parts, request, transactional_id)
     await parts.transactions.routing.call(
-        name, lambda at: at.add_to_transaction(name, producer, partitions, (), request.connected_ms)
+        transactional_id,
+        lambda coordinator: coordinator.add_to_transaction(
+            transactional_id, producer, partitions, (), request.connected_ms
+        ),
     )
     return _add_partitions_response(request, ErrorCode.NONE, {})
 
@@ -110,12 +124,16 @@ def add_partitions_error_response(
 
 
 def _add_partitions_response(
-    request: _AddPartitionsRequest, code: int, refused: _PartitionErrors
+    request: _AddPartitionsRequest, code: int, errors_by_partition: _PartitionErrors
 ) -> _AddPartitionsResponse:
-    result = add_partitions_to_txn.AddPartitionsToTxnPartitionResult
+    result_type = add_partitions_to_txn.AddPartitionsToTxnPartitionResult
     topics = [
         add_partitions_to_txn.AddPartitionsToTxnTopicResult(
-            topic.name, [result(n, refused.get((topic.name, n), code)) for n in topic.partitions]
+            topic.name,
+            [
+                result_type(number, errors_by_partition.get((topic.name, number), code))
+                for number in topic.partitions
+            ],
         )
         for topic in request.body.v3_and_below_topics
     ]
@@ -127,14 +145,14 @@ async def add_offsets_to_transaction(
 ) -> _AddOffsetsResponse:
     """Handle AddOffsetsToTxn, which lets the transaction commit offsets for a consumer group."""
     body = request.body
-    name = request.body.transactional_id
+    transactional_id = request.body.transactional_id
     producer = producer_of(body.producer_id, body.producer_epoch)
     await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
-    await _close_if_outdated_connection(parts, request, name)
+    await _close_if_outdated_connection(parts, request, transactional_id)
     await parts.transactions.routing.call(
-        name,
-        lambda at: at.add_to_transaction(
-            name, producer, (), (body.group_id,), request.connected_ms
+        transactional_id,
+        lambda coordinator: coordinator.add_to_transaction(
+            transactional_id, producer, (), (body.group_id,), request.connected_ms
         ),
     )
     return _AddOffsetsResponse()
@@ -183,28 +201,34 @@ async def commit_offsets(
     Clients send this request to the group's coordinator.
     """
     body = request.body
-    groups = parts.native.group_coordinators
+    group_coordinators = parts.native.group_coordinators
     producer = producer_of(body.producer_id, body.producer_epoch)
-    routed = await offsets.wait_for_loaded_coordinator(parts, body.group_id)
-    wanted, refused = offsets.parse_offsets(parts, request.call, body.topics)
-    if wanted:
+    located_coordinator = await offsets.wait_for_loaded_coordinator(parts, body.group_id)
+    offsets_to_commit, errors_by_partition = offsets.parse_offsets(parts, request.call, body.topics)
+    if offsets_to_commit:
         caller = build_classic_caller(
             body.group_id, body.member_id, body.group_instance_id, body.generation_id
         )
         catalog = parts.consumer_groups.catalogs.current()
         user = request.call.principal.user
-        command = StageOffsets(caller, tuple(wanted), catalog, parts.clock.wall_ms(), user)
+        command = StageOffsets(
+            caller, tuple(offsets_to_commit), catalog, parts.clock.wall_ms(), user
+        )
         writer = TransactionWriter(
             body.transactional_id, producer, request.version >= KIP_890_SINCE_VERSION
         )
-        check = None if writer.adds_itself else partial(connections.check_connection, request)
+        connection_check = (
+            None if writer.adds_itself else partial(connections.check_connection, request)
+        )
         try:
-            await parts.transactions.writes.stage_offsets(routed, writer, command, check)
+            await parts.transactions.writes.stage_offsets(
+                located_coordinator, writer, command, connection_check
+            )
         except CloseConnection:
             raise
         except Exception as failure:
-            raise groups.translate_error(routed, failure) from failure
-    return _commit_offsets_response(request, ErrorCode.NONE, refused)
+            raise group_coordinators.translate_error(located_coordinator, failure) from failure
+    return _commit_offsets_response(request, ErrorCode.NONE, errors_by_partition)
 
 
 def commit_offsets_error_response(
@@ -217,13 +241,16 @@ def commit_offsets_error_response(
 
 
 def _commit_offsets_response(
-    request: _OffsetCommitRequest, code: int, refused: _PartitionErrors
+    request: _OffsetCommitRequest, code: int, errors_by_partition: _PartitionErrors
 ) -> _OffsetCommitResponse:
-    result = txn_offset_commit.TxnOffsetCommitResponsePartition
+    result_type = txn_offset_commit.TxnOffsetCommitResponsePartition
     topics = []
     for topic in request.body.topics:
-        numbers = (each.partition_index for each in topic.partitions)
-        results = [result(n, refused.get((topic.name, n), code)) for n in numbers]
+        partition_numbers = (partition.partition_index for partition in topic.partitions)
+        results = [
+            result_type(number, errors_by_partition.get((topic.name, number), code))
+            for number in partition_numbers
+        ]
         topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(topic.name, results))
     return _OffsetCommitResponse(topics=topics)
 
@@ -257,25 +284,27 @@ class EarlyCommitTracker:
 
 
 async def end_transaction(
-    parts: KafkaNodeServices, early: EarlyCommitTracker, request: _EndRequest
+    parts: KafkaNodeServices, early_commit_tracker: EarlyCommitTracker, request: _EndRequest
 ) -> end_txn.EndTxnResponse:
     """Commit or abort the transaction."""
     body = request.body
-    name = request.body.transactional_id
+    transactional_id = request.body.transactional_id
     routing = parts.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
-    new_epoch = request.version >= KIP_890_SINCE_VERSION
-    if not new_epoch:
-        await _close_if_outdated_connection(parts, request, name)
+    should_bump_epoch = request.version >= KIP_890_SINCE_VERSION
+    if not should_bump_epoch:
+        await _close_if_outdated_connection(parts, request, transactional_id)
     try:
         producer = await routing.call(
-            name,
-            lambda at: at.end_transaction(
-                name, producer, commit=body.committed, new_epoch=new_epoch
+            transactional_id,
+            lambda coordinator: coordinator.end_transaction(
+                transactional_id, producer, commit=body.committed, new_epoch=should_bump_epoch
             ),
         )
     except StreamlogError as error:
-        raise early.error_to_report(producer, error) if new_epoch else error from None
+        raise (
+            early_commit_tracker.error_to_report(producer, error) if should_bump_epoch else error
+        ) from None
     return end_txn.EndTxnResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
 
 

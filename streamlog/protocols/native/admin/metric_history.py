@@ -119,7 +119,10 @@ class MetricHistory:
 
         `interval_ms` is the time between calls, which determines how long the sample stays valid.
         """
-        rows = {str(each.group): (each.records, each.lag_ms / 1_000) for each in groups}
+        rows = {
+            str(group_lag.group): (group_lag.records, group_lag.lag_ms / 1_000)
+            for group_lag in groups
+        }
         self._add_sample(self._lag_samples, rows, interval_ms)
 
     async def sample_queues(self, interval_ms: int) -> None:
@@ -148,15 +151,17 @@ class MetricHistory:
         rows = self._current_traffic
         end_ms = self._current_step_start_ms + STEP_MS
         if rows:
-            node = [sum(column) for column in zip(*rows.values(), strict=True)]
-            self._traffic_history.append(_TrafficStep(end_ms, node, _table_of_busiest_topics(rows)))
+            node_totals = [sum(column) for column in zip(*rows.values(), strict=True)]
+            self._traffic_history.append(
+                _TrafficStep(end_ms, node_totals, _table_of_busiest_topics(rows))
+            )
         self._current_traffic = {}
         self._previous_traffic = rows if end_ms == time_ms else {}
         self._current_step_start_ms = time_ms
         self._history_start_ms = min(self._history_start_ms, time_ms)
-        for kept in (self._traffic_history, self._lag_samples, self._queue_samples):
-            while kept and kept[-1].time_ms > time_ms:  # The time was set back.
-                kept.pop()
+        for history in (self._traffic_history, self._lag_samples, self._queue_samples):
+            while history and history[-1].time_ms > time_ms:  # The time was set back.
+                history.pop()
 
     async def get_metric_history(
         self, request: pb.GetMetricHistoryRequest
@@ -166,26 +171,32 @@ class MetricHistory:
         Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME or INVALID_REQUEST.
         """
         choices = request.topic, request.group, request.queue, request.topic_rates
-        if len([each for each in choices if each]) > 1:
-            why = "set at most one of topic, group, queue and topic_rates"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+        if len([choice for choice in choices if choice]) > 1:
+            error_message = "set at most one of topic, group, queue and topic_rates"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         self._start_new_step_if_due()
         if request.topic_rates:
             return await self._topic_rates()
         end_ms = self._current_step_start_ms + STEP_MS
-        times = range(max(self._history_start_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
+        times_ms = range(max(self._history_start_ms, end_ms - STEPS_MAX * STEP_MS), end_ms, STEP_MS)
         if request.group:
             return _series_response(
                 LAG_METRICS,
-                {at: _sampled_values_at(self._lag_samples, request.group, at) for at in times},
+                {
+                    time_ms: _sampled_values_at(self._lag_samples, request.group, time_ms)
+                    for time_ms in times_ms
+                },
             )
         if request.queue:
             return _series_response(
                 QUEUE_METRICS,
-                {at: _sampled_values_at(self._queue_samples, request.queue, at) for at in times},
+                {
+                    time_ms: _sampled_values_at(self._queue_samples, request.queue, time_ms)
+                    for time_ms in times_ms
+                },
             )
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
-        rows: dict[int, Row | None] = dict.fromkeys(times, _IDLE_ROW)
+        rows: dict[int, Row | None] = dict.fromkeys(times_ms, _IDLE_ROW)
         for step in self._traffic_history:
             if step.time_ms in rows:
                 row = step.node if topic_id is None else step.topics.get(topic_id)
@@ -213,8 +224,10 @@ def _sampled_values_at(samples: Sequence[_MetricSample], name: str, time_ms: int
 def _table_of_busiest_topics(rows: Mapping[int, Row]) -> _CompactTable[int]:
     if len(rows) <= TOPICS_KEPT_MAX:
         return _CompactTable(rows, _IDLE_ROW)
-    ranked = sorted(rows, key=lambda topic_id: sum(rows[topic_id]))
-    return _CompactTable({topic_id: rows[topic_id] for topic_id in ranked[-TOPICS_KEPT_MAX:]}, None)
+    ranked_topic_ids = sorted(rows, key=lambda topic_id: sum(rows[topic_id]))
+    return _CompactTable(
+        {topic_id: rows[topic_id] for topic_id in ranked_topic_ids[-TOPICS_KEPT_MAX:]}, None
+    )
 
 
 def _to_rates_per_second(row: Row) -> Row:
@@ -224,8 +237,9 @@ def _to_rates_per_second(row: Row) -> Row:
 def _series_response(
     names: Sequence[str], rows: Mapping[int, Row | None]
 ) -> pb.GetMetricHistoryResponse:
-    known = {time_ms: row for time_ms, row in rows.items() if row is not None}
-    columns = zip(names, zip(*known.values(), strict=True), strict=False)
+    known_rows = {time_ms: row for time_ms, row in rows.items() if row is not None}
+    columns = zip(names, zip(*known_rows.values(), strict=True), strict=False)
     return pb.GetMetricHistoryResponse(
-        times_ms=known, series=[pb.MetricSeries(name=name, values=of) for name, of in columns]
+        times_ms=known_rows,
+        series=[pb.MetricSeries(name=name, values=values) for name, values in columns],
     )

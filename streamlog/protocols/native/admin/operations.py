@@ -64,7 +64,7 @@ class OperationsService:
         if state is None or (node := state.nodes.get(NodeId(request.node_id))) is None:
             return pb.SetNodeConditionResponse()
         nodes = nodes_of_host(state, node) if request.whole_host else [node]
-        raft_groups = state.partitions_on_nodes(*(each.node_id for each in nodes))
+        raft_groups = state.partitions_on_nodes(*(affected_node.node_id for affected_node in nodes))
         return pb.SetNodeConditionResponse(replica_count=len(raft_groups))
 
     async def remove_node(self, request: pb.RemoveNodeRequest) -> pb.RemoveNodeResponse:
@@ -112,8 +112,8 @@ class OperationsService:
         """List the partitions that are being moved."""
         del request
         state = self._cluster.view.state
-        moving = [] if state is None else list(state.moving.values())
-        moves = [self._describe_move(partition) for partition in moving]
+        moving_partitions = [] if state is None else list(state.moving.values())
+        moves = [self._describe_move(partition) for partition in moving_partitions]
         moves.sort(key=lambda move: (move.topic, move.partition))
         return pb.ListMovesResponse(moves=moves)
 
@@ -130,41 +130,47 @@ class OperationsService:
         group = self._host.groups.get(partition.group_id)
         if group is None or group.role is not Role.LEADER:
             return move
-        stored = group.replica_progress()
-        sent = group.install_progress
+        stored_ends = group.replica_progress()
+        install_ends = group.install_progress
         move.progress_known = True
         offset_at = group.creation.offset_at
         move.start_offset, move.end_offset = start_offset(group), offset_at(group.log.end.end)
         for replica in partition.replicas:
             if not group.membership.is_voter(replica.replica_id):
-                own = replica.replica_id
-                end = max(stored.get(own, Position(0)), sent.get(own, Position(0)))
+                replica_id = replica.replica_id
+                end = max(
+                    stored_ends.get(replica_id, Position(0)),
+                    install_ends.get(replica_id, Position(0)),
+                )
                 move.copies.add(node_id=replica.node_id, end_offset=offset_at(end))
         return move
 
     async def rebalance(self, request: pb.RebalanceRequest) -> pb.RebalanceResponse:
         """Move replicas to spread them evenly over the nodes. With `validate_only`, only plan that."""
-        count = request.moves_max or REBALANCE_MOVES_DEFAULT
-        if count > ASSIGNMENTS_MAX:
+        moves_max = request.moves_max or REBALANCE_MOVES_DEFAULT
+        if moves_max > ASSIGNMENTS_MAX:
             raise StreamlogError(
-                Reason.INVALID_REQUEST, f"moves_max is {count}, it must be 1 to {ASSIGNMENTS_MAX}"
+                Reason.INVALID_REQUEST,
+                f"moves_max is {moves_max}, it must be 1 to {ASSIGNMENTS_MAX}",
             )
-        planned = await self._cluster.operations.plan_balance(count, self._worker)
-        if planned and not request.validate_only:
-            await self._cluster.operations.move_partitions(planned)
-        return pb.RebalanceResponse(assignments=_assignments_to_proto(planned))
+        planned_moves = await self._cluster.operations.plan_balance(moves_max, self._worker)
+        if planned_moves and not request.validate_only:
+            await self._cluster.operations.move_partitions(planned_moves)
+        return pb.RebalanceResponse(assignments=_assignments_to_proto(planned_moves))
 
 
 def assignments_from_proto(messages: Sequence[pb.PartitionAssignment]) -> list[Assignment]:
     """Convert protobuf assignments to the form that metadata commands use."""
     return [
-        Assignment(each.topic, each.partition, tuple(map(NodeId, each.node_ids)))
-        for each in messages
+        Assignment(message.topic, message.partition, tuple(map(NodeId, message.node_ids)))
+        for message in messages
     ]
 
 
 def _assignments_to_proto(assignments: Sequence[Assignment]) -> list[pb.PartitionAssignment]:
     return [
-        pb.PartitionAssignment(topic=each.topic, partition=each.partition, node_ids=each.node_ids)
-        for each in assignments
+        pb.PartitionAssignment(
+            topic=assignment.topic, partition=assignment.partition, node_ids=assignment.node_ids
+        )
+        for assignment in assignments
     ]

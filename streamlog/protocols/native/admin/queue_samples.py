@@ -40,33 +40,38 @@ class QueueSampler:
 
         A queue that has just moved to this node is left out, because a rate needs an earlier sample.
         """
-        before = self._previous_counters
+        previous_counters = self._previous_counters
         self._previous_counters = {}
-        before_ms = self._last_sampled_ms
+        previous_sample_ms = self._last_sampled_ms
         self._last_sampled_ms = self._clock.wall_ms()
         rows = dict[str, tuple[float, ...]]()
         owners = dict[str, str]()
-        for number, queue in enumerate(self.get_running_queues(), start=1):
-            if number % QUEUES_PER_TURN == 0:
+        for queue_count, queue in enumerate(self.get_running_queues(), start=1):
+            if queue_count % QUEUES_PER_TURN == 0:
                 await asyncio.sleep(0)
-            described = queue.description()
+            description = queue.description()
             # The history keeps the queue's own string, because a description makes a new one.
             name = queue.name
-            status = described.status
-            created_ms = described.created_at_ms
-            now = _QueueCounters(
+            status = description.status
+            created_ms = description.created_at_ms
+            current_counters = _QueueCounters(
                 self._last_sampled_ms, status.totals.deliveries, status.totals.acknowledged
             )
-            self._previous_counters[name, created_ms] = now
-            first = _QueueCounters(created_ms, 0, 0) if created_ms >= before_ms else None
-            if (then := before.get((name, created_ms), first)) and then.at_ms < now.at_ms:
-                seconds = (now.at_ms - then.at_ms) / 1_000
-                owners[name] = described.owner
+            self._previous_counters[name, created_ms] = current_counters
+            initial_counters = (
+                _QueueCounters(created_ms, 0, 0) if created_ms >= previous_sample_ms else None
+            )
+            if (
+                baseline_counters := previous_counters.get((name, created_ms), initial_counters)
+            ) and baseline_counters.at_ms < current_counters.at_ms:
+                elapsed_s = (current_counters.at_ms - baseline_counters.at_ms) / 1_000
+                owners[name] = description.owner
                 rows[name] = (
                     status.backlog,
                     status.leased,
-                    max(0, now.deliveries - then.deliveries) / seconds,
-                    max(0, now.acknowledged - then.acknowledged) / seconds,
+                    max(0, current_counters.deliveries - baseline_counters.deliveries) / elapsed_s,
+                    max(0, current_counters.acknowledged - baseline_counters.acknowledged)
+                    / elapsed_s,
                 )
         return (
             rows if len(rows) <= QUEUES_KEPT_MAX else _keep_fullest_queues_per_owner(rows, owners)
@@ -80,9 +85,9 @@ def _keep_fullest_queues_per_owner(
 
     A user who owns many queues therefore cannot push out the queues of other users.
     """
-    taken = Counter[str]()
+    queue_count_by_owner = Counter[str]()
     ranks = dict[str, int]()
-    for name in sorted(rows, key=lambda each: -sum(rows[each])):
-        ranks[name] = taken[owners[name]]
-        taken[owners[name]] += 1
+    for name in sorted(rows, key=lambda queue_name: -sum(rows[queue_name])):
+        ranks[name] = queue_count_by_owner[owners[name]]
+        queue_count_by_owner[owners[name]] += 1
     return {name: rows[name] for name in sorted(ranks, key=ranks.__getitem__)[:QUEUES_KEPT_MAX]}

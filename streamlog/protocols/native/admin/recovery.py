@@ -83,7 +83,7 @@ class RecoveryService(CallerBoundService):
         group_id: GroupId,
         request: pb.ForceRecoverPartitionRequest | pb.ForceRecoverMetadataRequest,
         consent: str,
-        lost: Sequence[ReplicaId] = (),
+        lost_replica_ids: Sequence[ReplicaId] = (),
     ) -> pb.ForceRecoverResponse:
         if request.node_id != self._node_id and not (request.dry_run and not request.node_id):
             raise StreamlogError(
@@ -94,10 +94,12 @@ class RecoveryService(CallerBoundService):
         if (group := self._host.groups.get(group_id)) is None:
             raise self._no_replica_error()
         creation = group.creation
-        own = creation.local_replica_id
+        local_replica_id = creation.local_replica_id
         try:
             if request.dry_run:
-                recovery = self._host.plan_forced_recovery(group_id, [own], lost)
+                recovery = self._host.plan_forced_recovery(
+                    group_id, [local_replica_id], lost_replica_ids
+                )
                 return self._build_response(group, recovery, forced=False)
             if request.accept_data_loss != consent:
                 raise StreamlogError(
@@ -106,7 +108,9 @@ class RecoveryService(CallerBoundService):
                     "records that only the lost replicas had will be lost",
                 )
             async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):
-                recovery = await self._host.force_membership(group_id, [own], lost)
+                recovery = await self._host.force_membership(
+                    group_id, [local_replica_id], lost_replica_ids
+                )
         except RecoveryRefused as error:
             raise _recovery_refused_error(creation, error) from error
         except UnknownGroup as error:
@@ -118,7 +122,7 @@ class RecoveryService(CallerBoundService):
                 "end": creation.offset_at(recovery.end),
                 "end_term": recovery.end_term,
                 "committed_end": creation.offset_at(recovery.commit_end),
-                "left_behind": [r.node_id for r in recovery.left_behind],
+                "left_behind": [replica.node_id for replica in recovery.left_behind],
             },
         )
         return self._build_response(group, recovery, forced=True)
@@ -130,13 +134,13 @@ class RecoveryService(CallerBoundService):
         self, group: ReplicatedGroup, recovery: ForcedRecovery, *, forced: bool
     ) -> pb.ForceRecoverResponse:
         creation = group.creation
-        live = self._host.live_nodes()
+        live_node_ids = self._host.live_nodes()
 
         def member(replica: Replica) -> pb.RecoveryMember:
             return pb.RecoveryMember(
                 replica_id=replica.replica_id,
                 node_id=replica.node_id,
-                live=replica.node_id in live,
+                live=replica.node_id in live_node_ids,
             )
 
         offset_at = creation.offset_at

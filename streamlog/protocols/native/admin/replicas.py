@@ -60,19 +60,19 @@ class ReplicaService:
     async def describe(self, request: pb.DescribeReplicasRequest) -> pb.DescribeReplicasResponse:
         """List replicas by topic and partition. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME."""
         topic_id = self._metadata.find_topic(request.topic).topic_id if request.topic else None
-        damaged = self._damaged_ranges(topic_id)
-        security = self._node_problems.get_security
+        damaged_ranges = self._damaged_ranges(topic_id)
+        get_security = self._node_problems.get_security
         return pb.DescribeReplicasResponse(
             node_id=self._node_id,
             disk_free_bytes=await self._disk.free_bytes(),
             replicas=[] if request.damage_only else await self._describe_replicas(topic_id),
-            damaged_ranges=damaged[:DAMAGED_RANGES_MAX],
-            damaged_range_count=len(damaged),
+            damaged_ranges=damaged_ranges[:DAMAGED_RANGES_MAX],
+            damaged_range_count=len(damaged_ranges),
             problems=[
                 pb.NodeProblem(name=name, detail=detail)
                 for name, detail in self._node_problems.current.items()
             ],
-            security=None if security is None else pb.NodeSecurity(**asdict(security())),
+            security=None if get_security is None else pb.NodeSecurity(**asdict(get_security())),
         )
 
     async def _describe_replicas(self, topic_id: int | None) -> list[pb.ReplicaDescription]:
@@ -94,11 +94,11 @@ class ReplicaService:
         Deleted topics are left out, because their files will be removed anyway.
         """
         ranges = []
-        for damaged in self._damage.unrepaired.values():
-            group = self._host.groups.get(damaged.group_id)
+        for damage in self._damage.unrepaired.values():
+            group = self._host.groups.get(damage.group_id)
             if group is None or topic_id not in {None, group.creation.topic_id}:
                 continue
-            is_metadata = damaged.group_id == METADATA_GROUP
+            is_metadata = damage.group_id == METADATA_GROUP
             topic = self._view.topic_by_id(group.creation.topic_id)
             if topic is None and not is_metadata:
                 continue
@@ -106,18 +106,25 @@ class ReplicaService:
                 pb.DamagedRange(
                     topic="" if is_metadata or topic is None else topic.name,
                     partition=group.creation.partition,
-                    start_offset=group.creation.offset_at(damaged.start),
-                    end_offset=group.creation.offset_at(damaged.end),
-                    of_snapshot=damaged.of_snapshot,
+                    start_offset=group.creation.offset_at(damage.start),
+                    end_offset=group.creation.offset_at(damage.end),
+                    of_snapshot=damage.of_snapshot,
                 )
             )
-        return sorted(ranges, key=lambda each: (each.topic, each.partition, each.start_offset))
+        return sorted(
+            ranges,
+            key=lambda damaged_range: (
+                damaged_range.topic,
+                damaged_range.partition,
+                damaged_range.start_offset,
+            ),
+        )
 
     def _describe_replica(self, topic: Topic, group: ReplicatedGroup) -> pb.ReplicaDescription:
         log = cast("GroupLog", group.log)
         start = start_offset(group)
-        cleaning = self._cleaning_status_of(group)
-        tier = self._tier_status_of(group)
+        cleaning_status = self._cleaning_status_of(group)
+        tier_status = self._tier_status_of(group)
         transactions = transaction_status(group, self._clock.wall_ms())
         return pb.ReplicaDescription(
             topic=topic.name,
@@ -132,8 +139,10 @@ class ReplicaService:
             lost=group.log.needs_install,
             dense_offsets=group.creation.slot_bits > 0,
             has_holes=topic.config.is_compacted or has_holes(group),
-            cleaning=None if cleaning is None else pb.ReplicaCleaning(**asdict(cleaning)),
-            tier=None if tier is None else pb.ReplicaTier(**asdict(tier)),
+            cleaning=None
+            if cleaning_status is None
+            else pb.ReplicaCleaning(**asdict(cleaning_status)),
+            tier=None if tier_status is None else pb.ReplicaTier(**asdict(tier_status)),
             transactions=None
             if transactions is None
             else pb.ReplicaTransactions(**asdict(transactions)),

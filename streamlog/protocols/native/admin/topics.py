@@ -91,12 +91,18 @@ class TopicService:
         self, call: IncomingCall, request: pb.ListTopicsRequest
     ) -> pb.ListTopicsResponse:
         """Return one page of the topics that the caller may see, sorted by name."""
-        size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
-        after = decode_token(request.page_token, "ListTopics")
-        seen = (topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name))
-        names = sorted(seen, key=lambda topic: topic.name)
-        rest = [topic for topic in names if after is None or topic.name > after]
-        page = rest[:size]
+        page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+        last_listed_name = decode_token(request.page_token, "ListTopics")
+        visible_topics = (
+            topic for topic in self._cluster.view.topics() if call.permit.allows(topic.name)
+        )
+        sorted_topics = sorted(visible_topics, key=lambda topic: topic.name)
+        remaining_topics = [
+            topic
+            for topic in sorted_topics
+            if last_listed_name is None or topic.name > last_listed_name
+        ]
+        page = remaining_topics[:page_size]
         return pb.ListTopicsResponse(
             topics=[
                 pb.TopicSummary(
@@ -110,7 +116,9 @@ class TopicService:
                 )
                 for topic in page
             ],
-            next_page_token=encode_token(page[-1].name) if len(rest) > size else "",
+            next_page_token=encode_token(page[-1].name)
+            if len(remaining_topics) > page_size
+            else "",
         )
 
     async def describe_topic(self, request: pb.DescribeTopicRequest) -> pb.DescribeTopicResponse:

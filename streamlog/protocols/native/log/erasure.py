@@ -100,8 +100,8 @@ class ErasureService:
         if (problem := why_keys_are_invalid(keys)) is not None:
             raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
         if len(set(request.partitions)) < len(request.partitions):
-            why = "a partition is listed twice"
-            raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "partitions"})
+            error_message = "a partition is listed twice"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message, {"field": "partitions"})
 
         async def fill(partition: LocalPartition, result: pb.ErasureOrdered) -> None:
             async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):
@@ -123,10 +123,10 @@ class ErasureService:
                 },
             )
 
-        async def one(number: int) -> pb.ErasureOrdered:
-            blank = pb.ErasureOrdered(topic_id=request.topic_id, partition=number)
+        async def one(partition_number: int) -> pb.ErasureOrdered:
+            empty_result = pb.ErasureOrdered(topic_id=request.topic_id, partition=partition_number)
             return await answer_from_local_leader(
-                self._data_plane.partitions.for_call(call), blank, fill
+                self._data_plane.partitions.for_call(call), empty_result, fill
             )
 
         results = await answer_each_in_order("partitions", request.partitions, one)
@@ -144,8 +144,8 @@ class ErasureService:
         store = self._store
         self._check_topic_and_count_partitions(request.topic, topic_id)
         if not 1 <= len(request.orders) <= ITEMS_PER_REQUEST_MAX:
-            why = f"{len(request.orders)} orders in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed"
-            raise StreamlogError(Reason.INVALID_REQUEST, why, {"field": "orders"})
+            error_message = f"{len(request.orders)} orders in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed"
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message, {"field": "orders"})
         if request.finish:
             self._evict_from_queues(topic_id)
             self._data_plane.conversions.evict_topic(topic_id)

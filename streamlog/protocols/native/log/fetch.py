@@ -147,16 +147,16 @@ class _FetchSession:
             cursor = self._cursors.get((removal.topic_id, removal.partition))
             if cursor is not None:
                 self._drop_cursor(cursor)
-        for wanted in request.partitions:
-            self._add_partition(wanted, request.rack)
+        for partition_request in request.partitions:
+            self._add_partition(partition_request, request.rack)
         self._credit_bytes = min(self._credit_bytes + request.credit_bytes, CREDIT_BYTES_MAX)
         self._work_available.set()
 
-    def _add_partition(self, wanted: log_service_pb2.FetchPartition, rack: str) -> None:
-        key = (wanted.topic_id, wanted.partition)
-        old = self._cursors.get(key)
-        if old is not None:
-            self._drop_cursor(old)
+    def _add_partition(self, partition_request: log_service_pb2.FetchPartition, rack: str) -> None:
+        key = (partition_request.topic_id, partition_request.partition)
+        old_cursor = self._cursors.get(key)
+        if old_cursor is not None:
+            self._drop_cursor(old_cursor)
         if len(self._cursors) >= PARTITIONS_PER_STREAM_MAX:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
@@ -168,22 +168,33 @@ class _FetchSession:
             )
         try:
             max_bytes = RESPONSE_BYTES_DEFAULT
-            if wanted.max_bytes:
-                max_bytes = _require_in_range("max_bytes", wanted.max_bytes, 1, RESPONSE_BYTES_MAX)
-            followed = (
+            if partition_request.max_bytes:
+                max_bytes = _require_in_range(
+                    "max_bytes", partition_request.max_bytes, 1, RESPONSE_BYTES_MAX
+                )
+            follower_watch = (
                 self._rack_routing.watch_leader_position(self._partitions.find(*key), rack)
                 if rack
                 else None
             )
-            partition = followed[0].partition if followed else self._partitions.find_leader(*key)
+            partition = (
+                follower_watch[0].partition
+                if follower_watch
+                else self._partitions.find_leader(*key)
+            )
         except StreamlogError as error:
-            self._queue_error(key, wanted.session_epoch, error)
+            self._queue_error(key, partition_request.session_epoch, error)
             return
         cursor = _PartitionCursor(
-            key, partition, Offset(wanted.offset), wanted.session_epoch, max_bytes, rack
+            key,
+            partition,
+            Offset(partition_request.offset),
+            partition_request.session_epoch,
+            max_bytes,
+            rack,
         )
-        if followed:
-            cursor.follower, cursor.leader_confirmation = followed
+        if follower_watch:
+            cursor.follower, cursor.leader_confirmation = follower_watch
             cursor.leader_confirmation.add_done_callback(lambda _: self._enqueue_cursor(cursor))
         self._cursors[key] = cursor
         self._cursor_by_partition[partition] = cursor
@@ -250,9 +261,9 @@ class _FetchSession:
         The next call then queues another one.
         """
         if self._cursors_awaiting_disk_read and len(self._read_tasks) < DISK_READS_PER_STREAM_MAX:
-            waiting = next(iter(self._cursors_awaiting_disk_read))
-            del self._cursors_awaiting_disk_read[waiting]
-            self._enqueue_cursor(waiting)
+            waiting_cursor = next(iter(self._cursors_awaiting_disk_read))
+            del self._cursors_awaiting_disk_read[waiting_cursor]
+            self._enqueue_cursor(waiting_cursor)
         return self._ready_cursors.popleft() if self._ready_cursors else None
 
     async def _send_next_response(self, cursor: _PartitionCursor) -> None:
@@ -263,26 +274,26 @@ class _FetchSession:
         try:
             if not self._has_data_to_send(cursor):
                 return
-            paced = self._catch_up_pacer.response_bytes_max(cursor.max_bytes)
-            limit = min(paced, max(self._credit_bytes, 1))
+            paced_bytes_max = self._catch_up_pacer.response_bytes_max(cursor.max_bytes)
+            limit_bytes = min(paced_bytes_max, max(self._credit_bytes, 1))
             frames = cursor.loaded_frames
             cursor.loaded_frames = None
             if frames is None:
-                frames = partition.read_nowait(cursor.offset, limit)
+                frames = partition.read_nowait(cursor.offset, limit_bytes)
             if frames is None:
                 if not partition.must_wait_for_tier(cursor.offset):
-                    self._read_in_background(cursor, limit)
+                    self._read_in_background(cursor, limit_bytes)
                 return
         except (StreamlogError, ReplicationError) as error:
             self._drop_partition_with_error(cursor, error)
             return
         if not frames:
             return
-        run = StoredBatchRun.from_frames(frames)
-        if not run.is_native:
-            self._read_in_background(cursor, limit, frames)
+        batch_run = StoredBatchRun.from_frames(frames)
+        if not batch_run.is_native:
+            self._read_in_background(cursor, limit_bytes, frames)
             return
-        if self._should_wait_for_min_bytes(cursor, run):
+        if self._should_wait_for_min_bytes(cursor, batch_run):
             return
         response = log_service_pb2.FetchResponse(
             topic_id=cursor.key[0],
@@ -292,18 +303,21 @@ class _FetchSession:
                 partition.readable_end, cursor.follower.end if cursor.follower else 0
             ),
             log_start_offset=partition.start,
-            next_offset=run.next_offset,
+            next_offset=batch_run.next_offset,
             leader_term=partition.group.term,
         )
         message = frames + response.SerializeToString()
         self._credit_bytes -= len(message)
         self._counters.topic(cursor.key[0]).count_fetched(
-            run.records, len(frames), as_follower=bool(cursor.follower)
+            batch_run.records, len(frames), as_follower=bool(cursor.follower)
         )
-        cursor.offset = run.next_offset
+        cursor.offset = batch_run.next_offset
         cursor.is_overdue = False
         await self._stream.send(message)
-        if self._cursors.get(cursor.key) is cursor and run.next_offset < partition.readable_end:
+        if (
+            self._cursors.get(cursor.key) is cursor
+            and batch_run.next_offset < partition.readable_end
+        ):
             self._enqueue_cursor(cursor)
             await self._catch_up_pacer.count_and_pause(len(message))
 
@@ -340,42 +354,48 @@ class _FetchSession:
         return has_more
 
     def _read_in_background(
-        self, cursor: _PartitionCursor, limit: int, stored: bytes | None = None
+        self, cursor: _PartitionCursor, limit_bytes: int, stored_frames: bytes | None = None
     ) -> None:
         """Start a task that reads batches from disk and converts them to the native format.
 
-        If `stored` is given, only those batches are converted. The partition is then queued for sending.
+        If `stored_frames` is given, only those batches are converted. The partition is then queued for sending.
         """
         if len(self._read_tasks) >= DISK_READS_PER_STREAM_MAX:
             self._cursors_awaiting_disk_read[cursor] = None
             return
         cursor.is_reading = True
-        if stored is None:
+        if stored_frames is None:
             self._counters.disk_fetches += 1
-        self._credit_bytes -= limit  # Reserve it, so that concurrent reads cannot overdraw it.
-        task = asyncio.get_running_loop().create_task(self._read_and_convert(cursor, limit, stored))
+        self._credit_bytes -= (
+            limit_bytes  # Reserve it, so that concurrent reads cannot overdraw it.
+        )
+        task = asyncio.get_running_loop().create_task(
+            self._read_and_convert(cursor, limit_bytes, stored_frames)
+        )
         self._read_tasks[task] = None
         task.add_done_callback(self._on_read_ended)
 
     async def _read_and_convert(
-        self, cursor: _PartitionCursor, limit: int, stored: bytes | None
+        self, cursor: _PartitionCursor, limit_bytes: int, stored_frames: bytes | None
     ) -> None:
         try:
-            await self._read_memory_budget.take(limit, self._user)
+            await self._read_memory_budget.take(limit_bytes, self._user)
             try:
-                frames = stored or await cursor.partition.read(cursor.offset, limit)
+                frames = stored_frames or await cursor.partition.read(cursor.offset, limit_bytes)
                 if not StoredBatchRun.from_frames(frames).is_native:
                     convert = self._batch_converter.frames_in_format
-                    frames = b"".join(await convert(FORMAT_VERSION, frames, cursor.offset, limit))
+                    frames = b"".join(
+                        await convert(FORMAT_VERSION, frames, cursor.offset, limit_bytes)
+                    )
             finally:
-                self._read_memory_budget.give_back(limit, self._user)
+                self._read_memory_budget.give_back(limit_bytes, self._user)
         except (StreamlogError, ReplicationError) as error:
             if self._cursors.get(cursor.key) is cursor:
                 self._drop_partition_with_error(cursor, error)
             return
         finally:
             cursor.is_reading = False
-            self._credit_bytes += limit
+            self._credit_bytes += limit_bytes
         if self._cursors.get(cursor.key) is cursor:
             cursor.loaded_frames = frames
             self._enqueue_cursor(cursor)
@@ -399,11 +419,18 @@ class _FetchSession:
             self._partitions.to_client_error(cursor.partition, error),
         )
 
-    def _should_wait_for_min_bytes(self, cursor: _PartitionCursor, run: StoredBatchRun) -> bool:
+    def _should_wait_for_min_bytes(
+        self, cursor: _PartitionCursor, batch_run: StoredBatchRun
+    ) -> bool:
         """Return whether to wait for `min_bytes`. If so, start the timer that ends the wait."""
-        enough = min(self._min_bytes, cursor.max_bytes)
-        is_cut_short = run.next_offset < cursor.partition.readable_end
-        if len(run.frames) >= enough or is_cut_short or cursor.is_overdue or self._max_wait_ms == 0:
+        required_bytes = min(self._min_bytes, cursor.max_bytes)
+        is_cut_short = batch_run.next_offset < cursor.partition.readable_end
+        if (
+            len(batch_run.frames) >= required_bytes
+            or is_cut_short
+            or cursor.is_overdue
+            or self._max_wait_ms == 0
+        ):
             if cursor.timer is not None:
                 cursor.timer.cancel()
                 cursor.timer = None
@@ -424,15 +451,17 @@ class _FetchSession:
 
         The caller must add the error or the redirect to it.
         """
-        last = log_service_pb2.FetchResponse(topic_id=key[0], partition=key[1], session_epoch=epoch)
-        self._queued_errors_and_redirects.append(last)
+        final_response = log_service_pb2.FetchResponse(
+            topic_id=key[0], partition=key[1], session_epoch=epoch
+        )
+        self._queued_errors_and_redirects.append(final_response)
         self._work_available.set()
-        return last
+        return final_response
 
 
-def _require_in_range(name: str, value: int, low: int, high: int) -> int:
-    if not low <= value <= high:
+def _require_in_range(name: str, value: int, minimum: int, maximum: int) -> int:
+    if not minimum <= value <= maximum:
         raise StreamlogError(
-            Reason.INVALID_REQUEST, f"{name} is {value}, it must be {low} to {high}"
+            Reason.INVALID_REQUEST, f"{name} is {value}, it must be {minimum} to {maximum}"
         )
     return value

@@ -191,20 +191,20 @@ class _ProduceStream:
         try:
             if refusal is None:
                 partition = self._partitions.find_leader(*key)
-                pending = self._validate_and_append(partition, entry, allowed_flags)
+                pending_append = self._validate_and_append(partition, entry, allowed_flags)
             else:
-                pending = PendingAppend(PartitionAppendResult(None, error=refusal))
+                pending_append = PendingAppend(PartitionAppendResult(None, error=refusal))
         except (StreamlogError, ReplicationError) as error:
-            pending = PendingAppend(
+            pending_append = PendingAppend(
                 PartitionAppendResult(None, error=self._to_client_error(partition, error))
             )
-        queue = self._unanswered_by_partition.get(key)
-        if queue is None:
-            queue = self._unanswered_by_partition[key] = deque()
-        queue.append(
-            _UnansweredBatch(entry.request_id, size_bytes, partition, pending, received_ms)
+        unanswered_batches = self._unanswered_by_partition.get(key)
+        if unanswered_batches is None:
+            unanswered_batches = self._unanswered_by_partition[key] = deque()
+        unanswered_batches.append(
+            _UnansweredBatch(entry.request_id, size_bytes, partition, pending_append, received_ms)
         )
-        pending.call_when_settled(partial(self._send_finished_results, key))
+        pending_append.call_when_settled(partial(self._send_finished_results, key))
 
     def _validate_and_append(
         self, partition: LocalPartition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
@@ -218,12 +218,14 @@ class _ProduceStream:
             from_record_service=self._is_from_record_service,
             allowed_flags=allowed_flags,
         )
-        expected = entry.expected_end_offset if entry.HasField("expected_end_offset") else None
-        holder = (
+        expected_end_offset = (
+            entry.expected_end_offset if entry.HasField("expected_end_offset") else None
+        )
+        id_holder = (
             quota_owner_for_topic(entry.topic_id) if self._is_from_record_service else self._user
         )
         return appender.append(
-            partition, draft, config, expected_end_offset=expected, id_holder=holder
+            partition, draft, config, expected_end_offset=expected_end_offset, id_holder=id_holder
         )
 
     def _to_client_error(

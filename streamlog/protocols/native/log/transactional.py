@@ -72,8 +72,8 @@ class TransactionalBatchGate:
         The batches of one partition keep their order.
         """
         key = arrival.entry.topic_id, arrival.entry.batch.partition
-        if (waiting := self._waiting_batches.get(key)) is not None:
-            waiting.append(arrival)
+        if (waiting_batches := self._waiting_batches.get(key)) is not None:
+            waiting_batches.append(arrival)
             return
         try:
             admission = self._partition_to_add_to_transaction(arrival)
@@ -88,9 +88,11 @@ class TransactionalBatchGate:
 
     def abandon(self) -> list[ReceivedBatch]:
         """Remove and return all queued batches because the stream has ended. None will be appended."""
-        abandoned = [arrival for waiting in self._waiting_batches.values() for arrival in waiting]
+        abandoned_batches = [
+            arrival for batches in self._waiting_batches.values() for arrival in batches
+        ]
         self._waiting_batches.clear()
-        return abandoned
+        return abandoned_batches
 
     async def stop(self) -> None:
         """Cancel the pending calls to transaction coordinators.
@@ -100,22 +102,24 @@ class TransactionalBatchGate:
         await self._tasks.stop()
 
     async def _process_waiting_batches(self, key: PartitionId) -> None:
-        waiting = self._waiting_batches[key]
-        refused: tuple[TransactionWriter, StreamlogError] | None = None
-        while waiting:
+        waiting_batches = self._waiting_batches[key]
+        writer_refusal: tuple[TransactionWriter, StreamlogError] | None = None
+        while waiting_batches:
             refusal = None
             try:
-                if (admission := self._partition_to_add_to_transaction(waiting[0])) is not None:
+                if (
+                    admission := self._partition_to_add_to_transaction(waiting_batches[0])
+                ) is not None:
                     partition, writer = admission
                     # The batches behind a refused one share its answer, which may have been slow.
-                    if refused is None or refused[0] != writer:
-                        refused = await self._add_partition_to_transaction(partition, writer)
-                    refusal = refused[1] if refused is not None else None
+                    if writer_refusal is None or writer_refusal[0] != writer:
+                        writer_refusal = await self._add_partition_to_transaction(partition, writer)
+                    refusal = writer_refusal[1] if writer_refusal is not None else None
             except StreamlogError as error:
                 refusal = error
-            if self._waiting_batches.get(key) is not waiting:
+            if self._waiting_batches.get(key) is not waiting_batches:
                 return
-            self._accept(waiting.popleft(), refusal)
+            self._accept(waiting_batches.popleft(), refusal)
         del self._waiting_batches[key]
 
     async def _add_partition_to_transaction(
@@ -153,13 +157,17 @@ class TransactionalBatchGate:
 
 def _check_transactional(entry: ProduceEntry) -> None:
     flags = entry.batch.format_and_flags
-    needed = TRANSACTIONAL | HAS_PRODUCER
-    if flags & needed != needed:
-        why = f"the request has a transactional id, so each batch needs the flags {needed:#x}"
+    required_flags = TRANSACTIONAL | HAS_PRODUCER
+    if flags & required_flags != required_flags:
+        error_message = (
+            f"the request has a transactional id, so each batch needs the flags {required_flags:#x}"
+        )
     elif flags & DEDUPLICATE:
-        why = "a transactional batch cannot have record ids, which an abort would not release"
+        error_message = (
+            "a transactional batch cannot have record ids, which an abort would not release"
+        )
     elif entry.HasField("expected_end_offset"):
-        why = "a transactional batch cannot have an expected_end_offset"
+        error_message = "a transactional batch cannot have an expected_end_offset"
     else:
         return
-    raise StreamlogError(Reason.INVALID_BATCH, why)
+    raise StreamlogError(Reason.INVALID_BATCH, error_message)

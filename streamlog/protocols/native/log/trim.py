@@ -40,18 +40,18 @@ async def trim_partitions(
     """
 
     async def one(trim: Trim) -> Trimmed:
-        blank = Trimmed(topic_id=trim.topic_id, partition=trim.partition)
+        empty_result = Trimmed(topic_id=trim.topic_id, partition=trim.partition)
         topic = view.topic_by_id(trim.topic_id)
         try:
             if topic is not None:
                 check_not_internal(topic.name)
         except StreamlogError as error:
-            blank.error.CopyFrom(to_proto(error))
-            return blank
+            empty_result.error.CopyFrom(to_proto(error))
+            return empty_result
         is_exact = view.has_cluster_version(VERSION_WITH_COMPACTION)
         return await answer_from_local_leader(
             partitions,
-            blank,
+            empty_result,
             partial(_trim_partition, trim.before_offset, is_exact, timeout_ms / 1_000),
         )
 
@@ -60,18 +60,20 @@ async def trim_partitions(
 
 
 async def _trim_partition(
-    before: int, is_exact: bool, timeout_s: float, partition: LocalPartition, result: Trimmed
+    before_offset: int, is_exact: bool, timeout_s: float, partition: LocalPartition, result: Trimmed
 ) -> None:
-    start = partition.start
+    old_start_offset = partition.start
     async with asyncio.timeout(timeout_s):
-        result.start_offset = moved = await partition.trim(Offset(before), is_exact=is_exact)
-    if moved > start:
+        result.start_offset = new_start_offset = await partition.trim(
+            Offset(before_offset), is_exact=is_exact
+        )
+    if new_start_offset > old_start_offset:
         _LOG.info(
             "log_trimmed",
             extra={
                 "group": partition.group.creation.group_id,
                 "partition": partition.number,
-                "from": start,
-                "to": moved,
+                "from": old_start_offset,
+                "to": new_start_offset,
             },
         )

@@ -17,11 +17,11 @@ from streamlog.model.messaging.values import Table
 from streamlog.v1 import messaging_service_pb2 as pb
 
 
-def check_binding_endpoint_kind(field: str, kind: str, *allowed: str) -> None:
+def check_binding_endpoint_kind(field: str, kind: str, *allowed_kinds: str) -> None:
     """Raise INVALID_REQUEST unless a binding's source or destination has one of the allowed kinds."""
-    if kind not in allowed:
-        why = f"{field} is {kind[:100]!r}, but must be one of {', '.join(allowed)}"
-        raise StreamlogError(Reason.INVALID_REQUEST, why)
+    if kind not in allowed_kinds:
+        error_message = f"{field} is {kind[:100]!r}, but must be one of {', '.join(allowed_kinds)}"
+        raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 class MessagingChangeHandler:
@@ -34,25 +34,25 @@ class MessagingChangeHandler:
         self, call: IncomingCall, request: pb.CreateVirtualHostRequest
     ) -> pb.CreateVirtualHostResponse:
         """Create a virtual host, and report whether it is new."""
-        created = await VirtualHostOperations(
+        was_created = await VirtualHostOperations(
             self._messaging_core, call, request.vhost
         ).create_vhost()
-        return pb.CreateVirtualHostResponse(created=created)
+        return pb.CreateVirtualHostResponse(created=was_created)
 
     async def delete_vhost(
         self, call: IncomingCall, request: pb.DeleteVirtualHostRequest
     ) -> pb.DeleteVirtualHostResponse:
         """Delete a virtual host, and report whether it existed."""
-        deleted = await VirtualHostOperations(
+        was_deleted = await VirtualHostOperations(
             self._messaging_core, call, request.vhost
         ).delete_vhost()
-        return pb.DeleteVirtualHostResponse(deleted=deleted)
+        return pb.DeleteVirtualHostResponse(deleted=was_deleted)
 
     async def declare_exchange(
         self, call: IncomingCall, request: pb.DeclareExchangeRequest
     ) -> pb.DeclareExchangeResponse:
         """Create an exchange unless it exists, and report whether it is new."""
-        created = await VirtualHostOperations(
+        was_created = await VirtualHostOperations(
             self._messaging_core, call, request.vhost
         ).declare_exchange(
             request.name,
@@ -62,22 +62,24 @@ class MessagingChangeHandler:
             internal=request.internal,
             arguments=parse_arguments(request.arguments_json),
         )
-        return pb.DeclareExchangeResponse(created=created)
+        return pb.DeclareExchangeResponse(created=was_created)
 
     async def delete_exchange(
         self, call: IncomingCall, request: pb.DeleteExchangeRequest
     ) -> pb.DeleteExchangeResponse:
         """Delete an exchange, and report whether it existed."""
-        definitions = VirtualHostOperations(self._messaging_core, call, request.vhost)
-        deleted = await definitions.delete_exchange(request.name, if_unused=request.if_unused)
-        return pb.DeleteExchangeResponse(deleted=deleted)
+        vhost_operations = VirtualHostOperations(self._messaging_core, call, request.vhost)
+        was_deleted = await vhost_operations.delete_exchange(
+            request.name, if_unused=request.if_unused
+        )
+        return pb.DeleteExchangeResponse(deleted=was_deleted)
 
     async def declare_queue(
         self, call: IncomingCall, request: pb.DeclareMessagingQueueRequest
     ) -> pb.DeclareMessagingQueueResponse:
         """Create a queue unless it exists, and report whether it is new."""
         name = request.name
-        definitions = VirtualHostOperations(self._messaging_core, call, request.vhost)
+        vhost_operations = VirtualHostOperations(self._messaging_core, call, request.vhost)
         if not name or name.startswith(names.RESERVED_PREFIXES):
             raise StreamlogError(
                 Reason.RESOURCE_RESERVED,
@@ -85,12 +87,16 @@ class MessagingChangeHandler:
                 f" {', '.join(map(repr, names.RESERVED_PREFIXES))}",
             )
         arguments = parse_arguments(request.arguments_json)
-        definitions.guard.check("declare", QUEUE, name)  # The next line may create the catalog.
-        existed = (request.vhost, name) in (await self._messaging_core.current_topology()).queues
-        await definitions.declare_queue(
+        vhost_operations.guard.check(
+            "declare", QUEUE, name
+        )  # The next line may create the catalog.
+        was_present = (request.vhost, name) in (
+            await self._messaging_core.current_topology()
+        ).queues
+        await vhost_operations.declare_queue(
             name, durable=request.durable, auto_delete=request.auto_delete, arguments=arguments
         )
-        return pb.DeclareMessagingQueueResponse(created=not existed)
+        return pb.DeclareMessagingQueueResponse(created=not was_present)
 
     async def purge_queue(
         self, call: IncomingCall, request: pb.PurgeMessagingQueueRequest

@@ -74,12 +74,12 @@ class MessagingListHandler:
         return pb.DescribeMessagingResponse(
             entries=sum(
                 [
-                    entry_weight(each)
-                    async for each in iterate_with_pauses(topology.entries.values())
+                    entry_weight(entry)
+                    async for entry in iterate_with_pauses(topology.entries.values())
                 ]
             ),
             entries_max=ENTRIES_MAX,
-            stored_queues=sum(not each.node for each in topology.queues.values()),
+            stored_queues=sum(not queue.node for queue in topology.queues.values()),
             stored_queues_max=STORED_QUEUES_MAX,
         )
 
@@ -87,12 +87,12 @@ class MessagingListHandler:
         """Return one page of virtual hosts, with their numbers of exchanges, queues and bindings."""
         topology = await self._current_topology()
         counts = Counter[tuple[object, type]]()
-        async for each in iterate_with_pauses(topology.entries.values()):
-            if isinstance(each, CatalogQueue) and each.forward_to:
-                if each.source_topic:
-                    counts[each.vhost, CatalogBinding] += 1
-            elif not _is_mqtt_subscription_binding(each):
-                counts[each[0], type(each)] += 1  # A counted entry's first field is its vhost.
+        async for entry in iterate_with_pauses(topology.entries.values()):
+            if isinstance(entry, CatalogQueue) and entry.forward_to:
+                if entry.source_topic:
+                    counts[entry.vhost, CatalogBinding] += 1
+            elif not _is_mqtt_subscription_binding(entry):
+                counts[entry[0], type(entry)] += 1  # A counted entry's first field is its vhost.
 
         def describe(name: str) -> pb.VirtualHostSummary:
             return pb.VirtualHostSummary(
@@ -102,7 +102,9 @@ class MessagingListHandler:
                 bindings=counts[name, CatalogBinding],
             )
 
-        page, token = await build_page(request, [((n,), n) for n in topology.vhosts], describe)
+        page, token = await build_page(
+            request, [((vhost,), vhost) for vhost in topology.vhosts], describe
+        )
         return pb.ListVirtualHostsResponse(virtual_hosts=page, next_page_token=token)
 
     async def list_exchanges(
@@ -111,48 +113,51 @@ class MessagingListHandler:
         """Return one page of the exchanges that the caller may see, with any problems that they have."""
         topology = await self._current_topology(request.vhost)
         may_describe = build_visibility_check(self._view, owner_of(call))
-        forwarding: list[tuple[CatalogQueue, pb.ExchangeSummary]] = []
+        forwarding_queues: list[tuple[CatalogQueue, pb.ExchangeSummary]] = []
 
         def describe(key: tuple[str, str]) -> pb.ExchangeSummary | None:
-            if (each := topology.exchange(*key)) is None or not may_describe(
+            if (exchange := topology.exchange(*key)) is None or not may_describe(
                 key[0], EXCHANGE, key[1]
             ):
                 return None
             summary = pb.ExchangeSummary(
-                vhost=each.vhost,
-                name=each.name,
-                type=each.type,
-                durable=each.durable,
-                auto_delete=each.auto_delete,
-                internal=each.internal,
-                arguments_json=each.arguments,
-                owner=each.owner,
+                vhost=exchange.vhost,
+                name=exchange.name,
+                type=exchange.type,
+                durable=exchange.durable,
+                auto_delete=exchange.auto_delete,
+                internal=exchange.internal,
+                arguments_json=exchange.arguments,
+                owner=exchange.owner,
                 bindings=len(topology.dependent_keys("source", *key)),
-                problems=problems.exchange_problems(topology, each),
+                problems=problems.exchange_problems(topology, exchange),
             )
-            if each.name == names.TOPIC_EXCHANGE:
-                summary.bindings -= len(topology.dependent_keys(SUBSCRIBERS, each.vhost, ""))
-                forwarding.extend(
+            if exchange.name == names.TOPIC_EXCHANGE:
+                summary.bindings -= len(topology.dependent_keys(SUBSCRIBERS, exchange.vhost, ""))
+                forwarding_queues.extend(
                     (queue, summary) for queue in _delayed_message_queues(topology, key[0])
                 )
-            if delays := topology.queues.get((each.vhost, names.forwarding_queue_name(each.name))):
-                forwarding.append((delays, summary))
+            if delay_queue := topology.queues.get(
+                (exchange.vhost, names.forwarding_queue_name(exchange.name))
+            ):
+                forwarding_queues.append((delay_queue, summary))
             else:
                 summary.delayed = 0
             return summary
 
-        built_in = [
-            (v, name)
-            async for v in iterate_with_pauses(topology.vhosts)
+        built_in_keys = [
+            (vhost, name)
+            async for vhost in iterate_with_pauses(topology.vhosts)
             for name in names.BUILT_IN_EXCHANGES
             if name
         ]
         rows = await _filter_by_vhost_and_name(
-            [*built_in, *topology.exchanges], request.vhost, request.name
+            [*built_in_keys, *topology.exchanges], request.vhost, request.name
         )
         page, token = await build_page(request, rows, describe)
         await asyncio.gather(
-            self._add_forwarding_queue_problems(forwarding), self._add_delayed_counts(forwarding)
+            self._add_forwarding_queue_problems(forwarding_queues),
+            self._add_delayed_counts(forwarding_queues),
         )
         return pb.ListExchangesResponse(exchanges=page, next_page_token=token)
 
@@ -162,28 +167,34 @@ class MessagingListHandler:
         """Return one page of the queues that the caller may see, with their message counts."""
         topology = await self._current_topology(request.vhost)
         may_describe = build_visibility_check(self._view, owner_of(call))
-        listed: list[CatalogQueue] = []
+        listed_queues: list[CatalogQueue] = []
 
         def describe(key: tuple[str, str]) -> pb.MessagingQueueSummary | None:
-            each = topology.queues.get(key)
-            if each is None or each.forward_to or not may_describe(each.vhost, QUEUE, each.name):
+            queue = topology.queues.get(key)
+            if (
+                queue is None
+                or queue.forward_to
+                or not may_describe(queue.vhost, QUEUE, queue.name)
+            ):
                 return None
-            listed.append(each)
+            listed_queues.append(queue)
             return pb.MessagingQueueSummary(
-                vhost=each.vhost,
-                name=each.name,
-                durable=each.durable,
-                auto_delete=each.auto_delete,
-                arguments_json=each.arguments,
-                owner=each.owner,
-                exclusive_to=connection_id(each.node, each.session) if each.session else "",
-                topic="" if each.node else each.stored_name,
-                problems=problems.queue_problems(self._view, topology, each),
+                vhost=queue.vhost,
+                name=queue.name,
+                durable=queue.durable,
+                auto_delete=queue.auto_delete,
+                arguments_json=queue.arguments,
+                owner=queue.owner,
+                exclusive_to=connection_id(queue.node, queue.session) if queue.session else "",
+                topic="" if queue.node else queue.stored_name,
+                problems=problems.queue_problems(self._view, topology, queue),
             )
 
         rows = await _filter_by_vhost_and_name(list(topology.queues), request.vhost, request.name)
         page, token = await build_page(request, rows, describe)
-        for summary, state in zip(page, await self._inspector.queue_states(listed), strict=True):
+        for summary, state in zip(
+            page, await self._inspector.queue_states(listed_queues), strict=True
+        ):
             summary.MergeFrom(state)
             problems.merge_duplicate_problems(summary.problems)
         return pb.ListMessagingQueuesResponse(queues=page, next_page_token=token)
@@ -199,11 +210,13 @@ class MessagingListHandler:
             check_binding_endpoint_kind("kind", kind, EXCHANGE, QUEUE, TOPIC)
         topology = await self._current_topology(vhost)
         may_describe = build_visibility_check(self._view, owner_of(call))
-        forwarding: list[_ForwardingQueueSummary] = []
+        forwarding_queues: list[_ForwardingQueueSummary] = []
 
         def describe(entry: CatalogBinding | CatalogQueue) -> pb.BindingSummary | None:
             key = _binding_fields(entry)
-            if not all(may_describe(entry.vhost, *end) for end in _source_and_destination(key)):
+            if not all(
+                may_describe(entry.vhost, *endpoint) for endpoint in _source_and_destination(key)
+            ):
                 return None
             summary = pb.BindingSummary(
                 binding=dict(zip(_BINDING_FIELDS, key, strict=True)),
@@ -211,24 +224,25 @@ class MessagingListHandler:
                 problems=problems.binding_problems(self._view, entry),
             )
             if isinstance(entry, CatalogQueue) and "missing_topic" not in summary.problems:
-                forwarding.append((entry, summary))
+                forwarding_queues.append((entry, summary))
             return summary
 
         rows: list[tuple[SortKey, CatalogBinding | CatalogQueue]] = []
-        async for each in iterate_with_pauses(topology.entries.values()):
-            if _is_mqtt_subscription_binding(each):
+        async for catalog_entry in iterate_with_pauses(topology.entries.values()):
+            if _is_mqtt_subscription_binding(catalog_entry):
                 continue
-            if isinstance(each, CatalogBinding) or (
-                isinstance(each, CatalogQueue) and each.source_topic
+            if isinstance(catalog_entry, CatalogBinding) or (
+                isinstance(catalog_entry, CatalogQueue) and catalog_entry.source_topic
             ):
-                key = _binding_fields(each)
-                has_end = any(
-                    kind in ("", k) and name in ("", n) for k, n in _source_and_destination(key)
+                key = _binding_fields(catalog_entry)
+                has_matching_endpoint = any(
+                    kind in ("", endpoint_kind) and name in ("", endpoint_name)
+                    for endpoint_kind, endpoint_name in _source_and_destination(key)
                 )
-                if has_end and vhost in ("", each.vhost):
-                    rows.append((key, each))
+                if has_matching_endpoint and vhost in ("", catalog_entry.vhost):
+                    rows.append((key, catalog_entry))
         page, token = await build_page(request, rows, describe)
-        await self._add_forwarding_queue_problems(forwarding)
+        await self._add_forwarding_queue_problems(forwarding_queues)
         return pb.ListBindingsResponse(bindings=page, next_page_token=token)
 
     async def _add_delayed_counts(
@@ -238,23 +252,23 @@ class MessagingListHandler:
 
         Counts that fail, or that take longer than ANSWER_TIMEOUT_MS in all, are left out.
         """
-        remaining = iter(exchanges)
+        remaining_exchanges = iter(exchanges)
 
         async def count() -> None:
-            for queue, summary in remaining:
+            for queue, summary in remaining_exchanges:
                 with suppress(StreamlogError):
-                    delayed = await self._messaging_core.count_scheduled(queue.stored_name)
-                    summary.delayed += delayed
+                    delayed_count = await self._messaging_core.count_scheduled(queue.stored_name)
+                    summary.delayed += delayed_count
 
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):
                 await asyncio.gather(*(count() for _ in exchanges[:CONCURRENT_COUNTS_MAX]))
 
     async def _add_forwarding_queue_problems(
-        self, forwarding: Sequence[_ForwardingQueueSummary]
+        self, forwarding_queues: Sequence[_ForwardingQueueSummary]
     ) -> None:
-        states = await self._inspector.queue_states([queue for queue, _ in forwarding])
-        for (_, summary), state in zip(forwarding, states, strict=True):
+        states = await self._inspector.queue_states([queue for queue, _ in forwarding_queues])
+        for (_, summary), state in zip(forwarding_queues, states, strict=True):
             summary.problems.update(state.problems)
             problems.merge_duplicate_problems(summary.problems)
 
@@ -263,9 +277,9 @@ async def _filter_by_vhost_and_name(
     keys: list[tuple[str, str]], vhost: str, name: str
 ) -> list[tuple[SortKey, tuple[str, str]]]:
     return [
-        (k, k)
-        async for k in iterate_with_pauses(keys)
-        if vhost in ("", k[0]) and name in ("", k[1])
+        (key, key)
+        async for key in iterate_with_pauses(keys)
+        if vhost in ("", key[0]) and name in ("", key[1])
     ]
 
 
@@ -274,11 +288,13 @@ def _delayed_message_queues(topology: Topology, vhost: str) -> list[CatalogQueue
 
     Listings show their counts and problems under the exchange `amq.topic`.
     """
-    found = map(
+    entries = map(
         topology.entries.get, topology.dependent_keys(EXCHANGE, vhost, names.TOPIC_EXCHANGE)
     )
     return [
-        e for e in found if isinstance(e, CatalogQueue) and e.name.startswith(names.DELAY_PREFIX)
+        entry
+        for entry in entries
+        if isinstance(entry, CatalogQueue) and entry.name.startswith(names.DELAY_PREFIX)
     ]
 
 

@@ -38,10 +38,12 @@ def connection_id(node_id: int, session_id: int) -> str:
 
 def parse_connection_id(text: str) -> tuple[int, int]:
     """Return the node id and the session id in a connection id. Raises INVALID_REQUEST."""
-    if found := re.fullmatch("([0-9]{1,10})-([0-9a-f]{16})", text):
-        return int(found[1]), int(found[2], 16)
-    why = f"{text[:100]!r} is not the id of a connection, which looks like 2-5f0c19a7d3e8b641"
-    raise StreamlogError(Reason.INVALID_REQUEST, why)
+    if match := re.fullmatch("([0-9]{1,10})-([0-9a-f]{16})", text):
+        return int(match[1]), int(match[2], 16)
+    error_message = (
+        f"{text[:100]!r} is not the id of a connection, which looks like 2-5f0c19a7d3e8b641"
+    )
+    raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 def node_sort_key(node_id: int) -> str:
@@ -59,8 +61,10 @@ def build_visibility_check(
 
     @cache
     def sees(vhost: str, kind: str, name: str) -> bool:
-        right, resource = required_permission(vhost, "take from", kind, name)
-        return not why_owner_denied(view, caller, Operation.DESCRIBE, right.resource_type, resource)
+        permission, resource = required_permission(vhost, "take from", kind, name)
+        return not why_owner_denied(
+            view, caller, Operation.DESCRIBE, permission.resource_type, resource
+        )
 
     return sees
 
@@ -87,7 +91,8 @@ class LocalInspector:
             return InspectResponse(close=self._close_connection(request.close))
         return InspectResponse(
             queues=[
-                self._describe_queue(each) async for each in iterate_with_pauses(request.queues)
+                self._describe_queue(stored_name)
+                async for stored_name in iterate_with_pauses(request.queues)
             ]
         )
 
@@ -95,18 +100,18 @@ class LocalInspector:
         hosts = self._messaging_core.hosts
         host = hosts.running.get(stored_name)
         if host is None or host.has_ended or (backlog := host.backlog) is None:
-            why = hosts.failures.get(stored_name, "it has not started yet")
-            problem = _to_proto_text(f"node {self.node_id} does not run the queue: {why}")
+            reason = hosts.failures.get(stored_name, "it has not started yet")
+            problem = _to_proto_text(f"node {self.node_id} does not run the queue: {reason}")
             return pb.MessagingQueueSummary(problems={"no_host": problem})
         # All messages of the core's own queues are to be forwarded, not only those already taken.
-        waiting = len(backlog.to_forward) + (
+        unforwarded_count = len(backlog.to_forward) + (
             backlog.store.ready_count if host.queue.forward_to else 0
         )
-        problem = f"{format_count(waiting, 'message')} cannot be forwarded yet: {backlog.forwarding_problem}"
+        problem = f"{format_count(unforwarded_count, 'message')} cannot be forwarded yet: {backlog.forwarding_problem}"
         problems = {"not_forwarded": _to_proto_text(problem)} if backlog.forwarding_problem else {}
-        if not problems and (why := hosts.forwarder.why_retrying(stored_name)):
+        if not problems and (reason := hosts.forwarder.why_retrying(stored_name)):
             problems["not_forwarded"] = _to_proto_text(
-                f"some delayed messages wait for a retry: {why}"
+                f"some delayed messages wait for a retry: {reason}"
             )
         store = backlog.store
         if (
@@ -126,14 +131,14 @@ class LocalInspector:
             )
         return pb.MessagingQueueSummary(
             ready=host.ready_count,
-            unacknowledged=sum(len(each.unsettled_receipts) for each in host.attached_links)
+            unacknowledged=sum(len(link.unsettled_receipts) for link in host.attached_links)
             + len(backlog.to_forward),
             consumers=len(host.consumers.all),
             problems=problems,
         )
 
     def _sessions_in_vhost(self, vhost: str) -> list[MessagingSession]:
-        return [each for each in self._sessions.values() if vhost in ("", each.vhost)]
+        return [session for session in self._sessions.values() if vhost in ("", session.vhost)]
 
     def _sort_key(self, number: int) -> SortKey:
         return node_sort_key(self.node_id), f"{number:016x}"
@@ -142,8 +147,8 @@ class LocalInspector:
         self, request: pb.ListConnectionsRequest
     ) -> pb.ListConnectionsResponse:
         rows = [
-            (self._sort_key(e.id), e)
-            async for e in iterate_with_pauses(self._sessions_in_vhost(request.vhost))
+            (self._sort_key(session.id), session)
+            async for session in iterate_with_pauses(self._sessions_in_vhost(request.vhost))
         ]
         page, token = await build_page(request, rows, self._describe_connection)
         return pb.ListConnectionsResponse(connections=page, next_page_token=token)
@@ -160,14 +165,14 @@ class LocalInspector:
             client=_to_proto_text(session.details.get("client", "")),
             opened_at_ms=session.opened_at_ms,
             channels=len(session.channels),
-            consumers=sum(len(each.consumers) for each in session.channels)
+            consumers=sum(len(channel.consumers) for channel in session.channels)
             + len(session.live_subscriber.subscriptions if session.live_subscriber else ()),
-            unacknowledged=sum(len(each.unsettled) for each in session.channels),
+            unacknowledged=sum(len(channel.unsettled) for channel in session.channels),
         )
         if session.hub_connection is not None:
             summary.unacknowledged += len(session.hub_connection.in_flight)
-        if (since_ms := session.flow.blocked_since_ms) is not None:
-            summary.blocked_ms = int(self._messaging_core.clock.monotonic_ms() - since_ms)
+        if (blocked_since_ms := session.flow.blocked_since_ms) is not None:
+            summary.blocked_ms = int(self._messaging_core.clock.monotonic_ms() - blocked_since_ms)
             summary.blocked_reason = session.flow.why_blocked()
         return summary
 
@@ -196,12 +201,15 @@ class LocalInspector:
             )
 
         sessions = self._sessions_in_vhost(request.vhost)
-        found = (
-            (s, each) for s in sessions for channel in s.channels for each in channel.consumers
+        session_consumers = (
+            (session, consumer)
+            for session in sessions
+            for channel in session.channels
+            for consumer in channel.consumers
         )
         rows = [
             (self._sort_key(consumer.registration.id), (session, consumer))
-            async for session, consumer in iterate_with_pauses(found)
+            async for session, consumer in iterate_with_pauses(session_consumers)
             if request.queue in ("", _queue_name_for_listing(consumer))
         ]
         page, token = await build_page(request, rows, describe)

@@ -59,31 +59,31 @@ class MqttService:
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return the gRPC `Service` that maps each MqttService method to its handler."""
-        described = pb.DESCRIPTOR.services_by_name["MqttService"]
+        descriptor = pb.DESCRIPTOR.services_by_name["MqttService"]
         methods = {
             name: handlers.unary_with_call(
                 getattr(pb, f"{name}Request"), partial(self._forward_to_hubs, name)
             )
-            for name in described.methods_by_name
+            for name in descriptor.methods_by_name
         }
-        return Service(described.full_name, methods, {})
+        return Service(descriptor.full_name, methods, {})
 
     async def _forward_to_hubs(self, method: str, call: IncomingCall, request: Any) -> Message:
         _validate_request(call, request)
         self._messaging_core.require_version(
             "MQTT sessions and retained messages", VERSION_WITH_MQTT
         )
-        response: type[Message] = getattr(pb, f"{method}Response")
+        response_type: type[Message] = getattr(pb, f"{method}Response")
         topic = await self._messaging_core.catalog_replicas.topic.find_existing()
         if topic is None:
             self._check_vhost(getattr(request, "vhost", ""))
-            return response()
+            return response_type()
         hub_clients = self._messaging_core.hub_clients
 
         async def ask(hubs: Iterable[int]) -> list[Any]:
             return [
-                await hub_clients[each].call(method, request, response, owner_of(call))
-                for each in hubs
+                await hub_clients[hub_number].call(method, request, response_type, owner_of(call))
+                for hub_number in hubs
             ]
 
         match request:
@@ -94,16 +94,18 @@ class MqttService:
             case pb.ListMqttSessionsRequest():
                 pages = await ask(hub_clients.directory.hub_numbers)
                 page, token = await _take_page(request, inspection.merge_session_pages(pages))
-                if not token and any(each.next_page_token for each in pages):
+                if not token and any(hub_page.next_page_token for hub_page in pages):
                     token = to_page_token(inspection.listing_key_of(page[-1]))
                 return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
             case pb.DeleteMqttSessionRequest():
-                home = hub_clients.directory.home_hub_of(
+                home_hub = hub_clients.directory.home_hub_of(
                     request.vhost, request.user, request.client_id
                 )
-                answers = await ask(dict.fromkeys((home, CENTRAL_HUB)))
-                return pb.DeleteMqttSessionResponse(deleted=any(each.deleted for each in answers))
-        return await hub_clients[CENTRAL_HUB].call(method, request, response, owner_of(call))
+                hub_responses = await ask(dict.fromkeys((home_hub, CENTRAL_HUB)))
+                return pb.DeleteMqttSessionResponse(
+                    deleted=any(hub_response.deleted for hub_response in hub_responses)
+                )
+        return await hub_clients[CENTRAL_HUB].call(method, request, response_type, owner_of(call))
 
     def _check_vhost(self, vhost: str) -> None:
         if vhost:
@@ -120,23 +122,23 @@ class MqttService:
         self, partition: LocalPartition, request: pb.ListMqttSessionsRequest
     ) -> Message:
         state = self._get_hub_of_partition(partition).state
-        after = parse_page_token(request.page_token)
+        last_listed_key = parse_page_token(request.page_token)
         self._check_vhost(request.vhost)
-        found = inspection.list_session_summaries(
-            state, self._messaging_core.mirror.topology, request, after
+        summaries = inspection.list_session_summaries(
+            state, self._messaging_core.mirror.topology, request, last_listed_key
         )
-        page, token = await _take_page(request, found)
+        page, token = await _take_page(request, summaries)
         return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
 
     async def _delete_session(
         self, partition: LocalPartition, request: pb.DeleteMqttSessionRequest
     ) -> Message:
         hub = self._get_hub_of_partition(partition)
-        why = leader_unavailable_error("an operator has deleted the session")
+        disconnect_error = leader_unavailable_error("an operator has deleted the session")
         self._check_vhost(request.vhost)
-        found = hub.state.by_vhost.get(request.vhost, {}).get((request.user, request.client_id))
-        deleted = found and await inspection.end_sessions(hub, [found], why)
-        return pb.DeleteMqttSessionResponse(deleted=bool(deleted))
+        session = hub.state.by_vhost.get(request.vhost, {}).get((request.user, request.client_id))
+        was_deleted = session and await inspection.end_sessions(hub, [session], disconnect_error)
+        return pb.DeleteMqttSessionResponse(deleted=bool(was_deleted))
 
     async def _list_retained(
         self,
@@ -149,20 +151,24 @@ class MqttService:
         self._check_vhost(request.vhost)
 
         def may_read(vhost: str, key: str) -> bool:
-            right, name = required_permission(vhost, "take from", ROUTING_KEY, key)
+            permission, resource = required_permission(vhost, "take from", ROUTING_KEY, key)
             return not why_owner_denied(
-                self._messaging_core.view, caller, right.operation, right.resource_type, name
+                self._messaging_core.view,
+                caller,
+                permission.operation,
+                permission.resource_type,
+                resource,
             )
 
         rows = inspection.list_retained(
             state, request.vhost, pattern, parse_page_token(request.page_token)
         )
-        found = (
-            (place, inspection.retained_summary(row, request.payload_bytes))
-            async for place, row in rows
+        summaries = (
+            (sort_key, inspection.retained_summary(row, request.payload_bytes))
+            async for sort_key, row in rows
             if may_read(row.vhost, row.key)
         )
-        page, token = await _take_page(request, found)
+        page, token = await _take_page(request, summaries)
         return pb.ListRetainedMessagesResponse(messages=page, next_page_token=token)
 
     async def _delete_retained(
@@ -171,12 +177,12 @@ class MqttService:
         hub = self._get_hub_of_partition(partition)
         pattern = pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
-        found = [
+        retained_messages = [
             row async for _, row in inspection.list_retained(hub.state, request.vhost, pattern)
         ]
         if not request.validate_only:
-            await inspection.delete_retained(hub, found)
-        return pb.DeleteRetainedMessagesResponse(messages=len(found))
+            await inspection.delete_retained(hub, retained_messages)
+        return pb.DeleteRetainedMessagesResponse(messages=len(retained_messages))
 
 
 def _validate_request(call: IncomingCall, request: Message) -> None:
@@ -192,19 +198,19 @@ def _validate_request(call: IncomingCall, request: Message) -> None:
         case pb.ListRetainedMessagesRequest(payload_bytes=size):
             pattern_of_filter(request.topic_filter)
             if size > PAYLOAD_BYTES_MAX:
-                why = f"payload_bytes is {size:,}, and the limit is {PAYLOAD_BYTES_MAX:,}"
-                raise StreamlogError(Reason.INVALID_REQUEST, why)
+                error_message = f"payload_bytes is {size:,}, and the limit is {PAYLOAD_BYTES_MAX:,}"
+                raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 async def _take_page(
-    request: PageRequest, found: AsyncIterator[tuple[SortKey, MessageT]]
+    request: PageRequest, keyed_summaries: AsyncIterator[tuple[SortKey, MessageT]]
 ) -> tuple[list[MessageT], str]:
-    """Take one page of items from `found`. Return it with the next page's token, or "" at the end."""
-    size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
-    room = PAGE_BYTES_MAX
+    """Take one page of items from `keyed_summaries`. Return it with the next page's token, or "" at the end."""
+    page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+    remaining_bytes = PAGE_BYTES_MAX
     page = list[MessageT]()
-    async for place, each in found:
-        page.append(each)
-        if len(page) == size or (room := room - each.ByteSize()) <= 0:
-            return page, to_page_token(place)
+    async for sort_key, summary in keyed_summaries:
+        page.append(summary)
+        if len(page) == page_size or (remaining_bytes := remaining_bytes - summary.ByteSize()) <= 0:
+            return page, to_page_token(sort_key)
     return page, ""

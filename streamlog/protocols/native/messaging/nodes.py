@@ -85,24 +85,26 @@ class ClusterInspector:
         Return one summary per queue, in order. An unreachable node is reported as a problem.
         """
         states: list[pb.MessagingQueueSummary] = []
-        by_node: dict[int, dict[str, pb.MessagingQueueSummary]] = {}
+        states_by_node: dict[int, dict[str, pb.MessagingQueueSummary]] = {}
         async for queue in iterate_with_pauses(queues):
             name = queue.stored_name
             states.append(
                 pb.MessagingQueueSummary(node_id=queue.node or self._coordinator_node_id(name))
             )
-            by_node.setdefault(states[-1].node_id, {})[name] = states[-1]
+            states_by_node.setdefault(states[-1].node_id, {})[name] = states[-1]
 
         async def fill(node_id: int) -> None:
-            answer = await self._inspect_node(
-                node_id, InspectRequest(queues=list(by_node[node_id]))
+            response = await self._inspect_node(
+                node_id, InspectRequest(queues=list(states_by_node[node_id]))
             )
-            why = f"node {node_id} does not answer" if node_id else "no node coordinates the queue"
-            unknown = pb.MessagingQueueSummary(problems={"no_host": why})
-            for index, state in enumerate(by_node[node_id].values()):
-                state.MergeFrom(answer.queues[index] if answer else unknown)
+            reason = (
+                f"node {node_id} does not answer" if node_id else "no node coordinates the queue"
+            )
+            no_host_summary = pb.MessagingQueueSummary(problems={"no_host": reason})
+            for index, state in enumerate(states_by_node[node_id].values()):
+                state.MergeFrom(response.queues[index] if response else no_host_summary)
 
-        await asyncio.gather(*map(fill, by_node))
+        await asyncio.gather(*map(fill, states_by_node))
         return states
 
     def _coordinator_node_id(self, name: str) -> int:
@@ -117,32 +119,38 @@ class ClusterInspector:
         self, request: pb.ListConnectionsRequest
     ) -> pb.ListConnectionsResponse:
         """Return one page of the cluster's messaging connections. Each page comes from one node."""
-        if not (nodes := self._nodes_left_to_list(request)):
+        if not (node_ids := self._nodes_left_to_list(request)):
             return pb.ListConnectionsResponse()
-        answer = await self._inspect_node(nodes[0], InspectRequest(connections=request))
-        missing = pb.ListConnectionsResponse(unreachable_node_ids=nodes[:1])
-        return _continue_paging_at_next_node(answer.connections if answer else missing, nodes)
+        response = await self._inspect_node(node_ids[0], InspectRequest(connections=request))
+        unreachable_response = pb.ListConnectionsResponse(unreachable_node_ids=node_ids[:1])
+        return _continue_paging_at_next_node(
+            response.connections if response else unreachable_response, node_ids
+        )
 
     async def list_consumers(
         self, call: IncomingCall, request: pb.ListConsumersRequest
     ) -> pb.ListConsumersResponse:
         """Return one page of the queue consumers that the caller may see, all from one node."""
-        if not (nodes := self._nodes_left_to_list(request)):
+        if not (node_ids := self._nodes_left_to_list(request)):
             return pb.ListConsumersResponse()
-        answer = await self._inspect_node(
-            nodes[0], InspectRequest(consumers=request, caller=owner_of(call))
+        response = await self._inspect_node(
+            node_ids[0], InspectRequest(consumers=request, caller=owner_of(call))
         )
-        missing = pb.ListConsumersResponse(unreachable_node_ids=nodes[:1])
-        return _continue_paging_at_next_node(answer.consumers if answer else missing, nodes)
+        unreachable_response = pb.ListConsumersResponse(unreachable_node_ids=node_ids[:1])
+        return _continue_paging_at_next_node(
+            response.consumers if response else unreachable_response, node_ids
+        )
 
     def _nodes_left_to_list(self, request: PageRequest) -> list[int]:
         """Return the ids of the nodes that a paged listing has yet to cover, starting at its token."""
         effective_page_size(request.page_size, PAGE_SIZE_MAX)
-        first = parse_page_token(request.page_token)[:1]
+        first_node_key = parse_page_token(request.page_token)[:1]
         if self._view.topic(MESSAGING_TOPIC) is None:  # Some nodes may be too old to be asked.
             return []
         return [
-            each.node_id for each in self._view.nodes() if (node_sort_key(each.node_id),) >= first
+            node.node_id
+            for node in self._view.nodes()
+            if (node_sort_key(node.node_id),) >= first_node_key
         ]
 
     async def close_connection(
@@ -151,14 +159,16 @@ class ClusterInspector:
         """Close a client's connection at an operator's request, on whichever node has it."""
         node_id, _ = parse_connection_id(request.connection_id)
         if (length := len(request.reason)) > REASON_CHARACTERS_MAX:
-            why = f"the reason has {length:,} characters, and the limit is {REASON_CHARACTERS_MAX}"
-            raise StreamlogError(Reason.INVALID_REQUEST, why)
+            error_message = (
+                f"the reason has {length:,} characters, and the limit is {REASON_CHARACTERS_MAX}"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         if self._view.node(NodeId(node_id)) is None:
             return pb.CloseConnectionResponse()
-        if (answer := await self._inspect_node(node_id, InspectRequest(close=request))) is None:
-            why = f"node {node_id}, which has the connection, does not answer"
-            raise StreamlogError(Reason.REQUEST_TIMED_OUT, why)
-        return answer.close
+        if (response := await self._inspect_node(node_id, InspectRequest(close=request))) is None:
+            error_message = f"node {node_id}, which has the connection, does not answer"
+            raise StreamlogError(Reason.REQUEST_TIMED_OUT, error_message)
+        return response.close
 
 
 def _continue_paging_at_next_node(page: PageT, nodes: Sequence[int]) -> PageT:

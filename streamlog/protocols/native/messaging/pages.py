@@ -35,15 +35,15 @@ class PageRequest(Protocol):
     page_token: str
 
 
-async def iterate_with_pauses(items: Iterable[T]) -> AsyncIterator[T]:
+async def iterate_with_pauses(rows: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over the items, and yield to the event loop after every ROWS_PER_TURN of them.
 
     This iterates over a copy, because other tasks may change the collection meanwhile.
     """
-    for number, each in enumerate(list(items), 1):
-        if not number % ROWS_PER_TURN:
+    for row_count, row in enumerate(list(rows), 1):
+        if not row_count % ROWS_PER_TURN:
             await asyncio.sleep(0)
-        yield each
+        yield row
 
 
 def to_page_token(key: SortKey) -> str:
@@ -55,10 +55,10 @@ def parse_page_token(token: str) -> SortKey:
     """Return the sort key in a page token. The first page has the empty key. Raises INVALID_REQUEST."""
     with suppress(ValueError, RecursionError):
         key = json.loads(decode_token(token, "this method") or "[]")
-        if isinstance(key, list) and all(isinstance(each, str) for each in key):
+        if isinstance(key, list) and all(isinstance(key_part, str) for key_part in key):
             return tuple(key)
-    why = f"page_token {token[:100]!r} was not returned by this method"
-    raise StreamlogError(Reason.INVALID_REQUEST, why)
+    error_message = f"page_token {token[:100]!r} was not returned by this method"
+    raise StreamlogError(Reason.INVALID_REQUEST, error_message)
 
 
 async def build_page(
@@ -68,19 +68,19 @@ async def build_page(
 
     `describe` converts a row to its protobuf message, or returns None to hide it from the caller.
     """
-    size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
-    after = parse_page_token(request.page_token)
-    rest: list[tuple[SortKey, T]] = []
+    page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
+    last_listed_key = parse_page_token(request.page_token)
+    remaining_rows: list[tuple[SortKey, T]] = []
     async for row in iterate_with_pauses(rows):
-        if row[0] > after:
-            heapq.heappush(rest, row)
+        if row[0] > last_listed_key:
+            heapq.heappush(remaining_rows, row)
     page = list[MessageT]()
-    room = PAGE_BYTES_MAX
-    while rest and len(page) < size and room > 0:
-        after, item = heapq.heappop(rest)
-        if (described := describe(item)) is not None:
-            page.append(described)
-            room -= described.ByteSize()
-        if not len(rest) % ROWS_PER_TURN:
+    remaining_bytes = PAGE_BYTES_MAX
+    while remaining_rows and len(page) < page_size and remaining_bytes > 0:
+        last_listed_key, row_value = heapq.heappop(remaining_rows)
+        if (summary := describe(row_value)) is not None:
+            page.append(summary)
+            remaining_bytes -= summary.ByteSize()
+        if not len(remaining_rows) % ROWS_PER_TURN:
             await asyncio.sleep(0)
-    return page, to_page_token(after) if rest else ""
+    return page, to_page_token(last_listed_key) if remaining_rows else ""

@@ -45,11 +45,11 @@ def queue_problems(view: ClusterView, topology: Topology, queue: CatalogQueue) -
     options = queue_options(queue.arguments)
     if (exchange := options.dead_letter_exchange) is None:
         return {}
-    found = _owner_permission_problems(view, queue, "take from", QUEUE, queue.name)
+    problems = _owner_permission_problems(view, queue, "take from", QUEUE, queue.name)
     if exchange:
-        found |= _owner_permission_problems(view, queue, "send to", EXCHANGE, exchange)
+        problems |= _owner_permission_problems(view, queue, "send to", EXCHANGE, exchange)
     key = options.dead_letter_routing_key
-    return found | _target_exchange_problems(topology, queue.vhost, "dead-letter", exchange, key)
+    return problems | _target_exchange_problems(topology, queue.vhost, "dead-letter", exchange, key)
 
 
 def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) -> dict[str, str]:
@@ -58,35 +58,35 @@ def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) ->
     A binding from a topic to an exchange is given as the internal queue that forwards its records.
     """
     if isinstance(entry, CatalogQueue):
-        found = _owner_permission_problems(
+        problems = _owner_permission_problems(
             view, entry, "take from", TOPIC, topic := entry.source_topic
         )
-        found |= _owner_permission_problems(view, entry, "send to", EXCHANGE, entry.forward_to)
+        problems |= _owner_permission_problems(view, entry, "send to", EXCHANGE, entry.forward_to)
     else:
-        found = (
-            {"mistaken_key": why}
-            if (why := explain_foreign_wildcards(entry.source, entry.key))
+        problems = (
+            {"mistaken_key": explanation}
+            if (explanation := explain_foreign_wildcards(entry.source, entry.key))
             else {}
         )
         if entry.kind != TOPIC:
-            return found
-        found |= _owner_permission_problems(
+            return problems
+        problems |= _owner_permission_problems(
             view, entry, "send to", TOPIC, topic := entry.destination
         )
     if view.topic(topic) is None:
-        found["missing_topic"] = f"the topic {topic} does not exist"
-    return found
+        problems["missing_topic"] = f"the topic {topic} does not exist"
+    return problems
 
 
-def merge_duplicate_problems(found: MutableMapping[str, str]) -> None:
+def merge_duplicate_problems(problems: MutableMapping[str, str]) -> None:
     """Combine two reports of one problem: messages that wait because their owner lacks a permission.
 
-    If `found` has both "not_forwarded" and "owner_denied", only the latter stays, with the message count.
+    If `problems` has both "not_forwarded" and "owner_denied", only the latter stays, with the message count.
     """
-    waiting, _, _ = found.get("not_forwarded", "").partition(": ")
-    if waiting and "owner_denied" in found:
-        found["owner_denied"] = f"{waiting}: {found['owner_denied']}"
-        del found["not_forwarded"]
+    waiting_description, _, _ = problems.get("not_forwarded", "").partition(": ")
+    if waiting_description and "owner_denied" in problems:
+        problems["owner_denied"] = f"{waiting_description}: {problems['owner_denied']}"
+        del problems["not_forwarded"]
 
 
 def _target_exchange_problems(
@@ -103,12 +103,12 @@ def _target_exchange_problems(
         if key is None or (vhost, key) in topology.queues or key.startswith(RESERVED_PREFIXES):
             return {}
         return {"dead_end": f"its dead letters go to the queue {key!r}, which does not exist"}
-    matching, alternate = exchange_options(exchange.type, exchange.arguments)
-    if alternate is not None:  # That one is checked as a part of this exchange.
+    match_type, alternate_exchange = exchange_options(exchange.type, exchange.arguments)
+    if alternate_exchange is not None:  # That one is checked as a part of this exchange.
         return {}
     if (matcher := topology.matchers.get((vhost, name))) is None:
         return {"dead_end": f"{label} has no bindings"}
-    if key is not None and matching in {"direct", "topic"} and not any(matcher.match(key, {})):
+    if key is not None and match_type in {"direct", "topic"} and not any(matcher.match(key, {})):
         return {"dead_end": f"{label} has no binding that matches the routing key {key!r}"}
     return {}
 

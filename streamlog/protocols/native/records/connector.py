@@ -57,9 +57,9 @@ def _transport_error(failure: CallFailed) -> TransportError:
     return TransportError(int(failure.code), failure.message, failure.details)
 
 
-async def _await_translating_errors(awaited: Awaitable[AnswerT]) -> AnswerT:
+async def _await_translating_errors(awaitable: Awaitable[AnswerT]) -> AnswerT:
     try:
-        return await awaited
+        return await awaitable
     except CallFailed as failure:
         raise _transport_error(failure) from None
 
@@ -167,9 +167,11 @@ class _LocalStream:
             self._run_handler(handler, _LocalServerStream(call, self._requests, self._responses))
         )
 
-    async def _run_handler(self, handler: ports.StreamHandler, served: _LocalServerStream) -> None:
+    async def _run_handler(
+        self, handler: ports.StreamHandler, server_stream: _LocalServerStream
+    ) -> None:
         try:
-            await handler(served)
+            await handler(server_stream)
         except CallFailed as failure:
             self._end_error = _transport_error(failure)
         except asyncio.CancelledError:

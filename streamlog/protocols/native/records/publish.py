@@ -74,12 +74,12 @@ class PublishService:
         _check_record_count(request)
         loop = asyncio.get_running_loop()
         futures: list[asyncio.Future[PublishResult]] = []
-        refused = await self.find_schema_violations(call, request)
+        refusals_by_index = await self.find_schema_violations(call, request)
         for index, record in enumerate(request.records):
             future: asyncio.Future[PublishResult] = loop.create_future()
             futures.append(future)
-            if index in refused:
-                future.set_result(refused[index])
+            if index in refusals_by_index:
+                future.set_result(refusals_by_index[index])
             else:
                 await self.send_record(
                     call, record, request.topic, partial(_resolve_future, future)
@@ -88,8 +88,8 @@ class PublishService:
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve a PublishStream until the client has finished sending and every record has its result."""
-        publishing = _PublishStream(self, stream)
-        await publishing.results.serve(publishing.read_requests())
+        publish_stream = _PublishStream(self, stream)
+        await publish_stream.results.serve(publish_stream.read_requests())
 
     async def find_schema_violations(
         self, call: IncomingCall, request: PublishRequest
@@ -101,24 +101,28 @@ class PublishService:
         """
         names = dict.fromkeys(map(attrgetter("topic"), request.records))
         topics = [self._view.topic(name or request.topic) for name in names]
-        validating = {each.name: each for each in topics if each and each.config.validates_schemas}
-        if not validating:
+        validating_topics = {
+            topic.name: topic for topic in topics if topic and topic.config.validates_schemas
+        }
+        if not validating_topics:
             return {}
-        by_topic: dict[str, list[int]] = {}
+        indexes_by_topic: dict[str, list[int]] = {}
         for index, record in enumerate(request.records):
-            by_topic.setdefault(record.topic or request.topic, []).append(index)
-        refused = {}
-        for name, topic in validating.items():
-            records = [request.records[index] for index in by_topic[name]]
+            indexes_by_topic.setdefault(record.topic or request.topic, []).append(index)
+        refusals_by_index = {}
+        for name, topic in validating_topics.items():
+            records = [request.records[index] for index in indexes_by_topic[name]]
             try:
                 call.permit.require(name)
                 errors = await self._schema_validator.find_invalid_records(topic, records)
             except StreamlogError as denial:
                 errors = dict.fromkeys(range(len(records)), denial)
-            for at, error in errors.items():
-                wire = error_mapping.to_proto(error)
-                refused[by_topic[name][at]] = PublishResult(id=records[at].id, error=wire)
-        return refused
+            for topic_record_index, error in errors.items():
+                proto_error = error_mapping.to_proto(error)
+                refusals_by_index[indexes_by_topic[name][topic_record_index]] = PublishResult(
+                    id=records[topic_record_index].id, error=proto_error
+                )
+        return refusals_by_index
 
     async def send_record(
         self, call: IncomingCall, record: PublishRecord, topic: str, on_result: OnResult
@@ -216,13 +220,13 @@ class _PublishStream:
         while (data := await self.results.receive()) is not None:
             request = error_mapping.parse(PublishRequest, data)
             _check_record_count(request)
-            refused = await self._service.find_schema_violations(self._call, request)
+            refusals_by_index = await self._service.find_schema_violations(self._call, request)
             for index, record in enumerate(request.records):
                 size_bytes = len(record.value) + len(record.key) + RECORD_OVERHEAD_BYTES
                 await self._inflight_bytes_budget.take(size_bytes)
                 self.results.expect_result()
-                if index in refused:
-                    self._on_result(size_bytes, refused[index])
+                if index in refusals_by_index:
+                    self._on_result(size_bytes, refusals_by_index[index])
                 else:
                     on_result = partial(self._on_result, size_bytes)
                     await self._service.send_record(self._call, record, request.topic, on_result)

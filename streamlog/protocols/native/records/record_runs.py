@@ -74,17 +74,17 @@ class RecordRunReader:
 
         Other tasks get to run between the pieces.
         """
-        part = self._buffer[: run.size_bytes]
+        chunk = self._buffer[: run.size_bytes]
         self._buffer = self._buffer[run.size_bytes :]
         self.records_read += run.records
-        missing = run.size_bytes
+        remaining_bytes = run.size_bytes
         while True:
-            yield part
-            missing -= len(part)
-            if not missing:
+            yield chunk
+            remaining_bytes -= len(chunk)
+            if not remaining_bytes:
                 return
             await asyncio.sleep(0)
-            part = self._decompress(min(missing, self._run_bytes_max))
+            chunk = self._decompress(min(remaining_bytes, self._run_bytes_max))
 
     def _decompress(self, size_bytes: int) -> bytes:
         size_bytes = min(size_bytes, self._remaining_bytes)

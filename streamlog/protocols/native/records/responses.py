@@ -93,38 +93,48 @@ class SubscribeResponseSender:
             records = decompress_records(batch, stored.topic, self._decompressor)
             await self._stream.send(records + _encode_trailing_fields(stored, stored.end_offset))
 
-    async def _send_batch_in_parts(self, stored: StoredBatch) -> None:
+    async def _send_batch_in_parts(self, stored_batch: StoredBatch) -> None:
         """Send a batch that is too large for one message, or begins before the requested offset.
 
         The records are sent in as many messages as needed, and those before that offset are skipped.
         """
-        batch = stored.batch
-        payload = checked_payload(batch, stored.topic)
-        runs = RecordRunReader(
+        batch = stored_batch.batch
+        payload = checked_payload(batch, stored_batch.topic)
+        run_reader = RecordRunReader(
             payload,
             compression_codec_of(batch),
             batch.uncompressed_bytes,
             self._record_bytes_per_message_max,
         )
-        base = batch.base_offset
-        deltas: Sequence[int] = range(batch.record_count)
+        base_offset = batch.base_offset
+        record_offset_deltas: Sequence[int] = range(batch.record_count)
         if is_sparse(batch):
-            deltas = await self._worker.run(partial(_decode_offset_deltas, batch, payload))
-        unwanted = bisect_left(deltas, stored.from_offset - base)
-        while runs.records_read < unwanted and (run := runs.peek_run(unwanted - runs.records_read)):
-            async for _ in runs.read_run(run):
+            record_offset_deltas = await self._worker.run(
+                partial(_decode_offset_deltas, batch, payload)
+            )
+        skip_count = bisect_left(record_offset_deltas, stored_batch.from_offset - base_offset)
+        while run_reader.records_read < skip_count and (
+            run := run_reader.peek_run(skip_count - run_reader.records_read)
+        ):
+            async for _ in run_reader.read_run(run):
                 pass
-        while run := runs.peek_run(RECORDS_PER_BATCH_MAX):
+        while run := run_reader.peek_run(RECORDS_PER_BATCH_MAX):
             size_bytes = run.size_bytes + TRAILING_FIELDS_BYTES_MAX
             if size_bytes > self._message_bytes_max:
                 raise self._record_too_large_error(
-                    stored, base + deltas[runs.records_read], size_bytes
+                    stored_batch,
+                    base_offset + record_offset_deltas[run_reader.records_read],
+                    size_bytes,
                 )
             async with self._reserve_memory_if_large(size_bytes):
-                parts = [part async for part in runs.read_run(run)]
-                is_last = runs.records_read >= len(deltas)
-                end = stored.end_offset if is_last else base + deltas[runs.records_read - 1] + 1
-                parts.append(_encode_trailing_fields(stored, end))
+                parts = [part async for part in run_reader.read_run(run)]
+                is_last = run_reader.records_read >= len(record_offset_deltas)
+                next_offset = (
+                    stored_batch.end_offset
+                    if is_last
+                    else base_offset + record_offset_deltas[run_reader.records_read - 1] + 1
+                )
+                parts.append(_encode_trailing_fields(stored_batch, next_offset))
                 message = b"".join(parts)
                 del parts
                 await self._stream.send(message)
@@ -153,22 +163,22 @@ class SubscribeResponseSender:
             budget.give_back(size_bytes, user)
 
     def _record_too_large_error(
-        self, stored: StoredBatch, offset: int, size_bytes: int
+        self, stored_batch: StoredBatch, offset: int, size_bytes: int
     ) -> StreamlogError:
-        topic = stored.topic
-        partition = stored.partition
-        allowed = self._message_bytes_max
+        topic = stored_batch.topic
+        partition = stored_batch.partition
+        limit_bytes = self._message_bytes_max
         return StreamlogError(
             Reason.MESSAGE_TOO_LARGE,
             f"{topic}/{partition}: the record at offset {offset} takes a message of {size_bytes}"
-            f" bytes, and the subscription takes {allowed}: raise the client's own limit, and"
+            f" bytes, and the subscription takes {limit_bytes}: raise the client's own limit, and"
             f" max_message_bytes of the request with it; or resume at offset {offset + 1}",
             {
                 "topic": topic,
                 "partition": str(partition),
                 "offset": str(offset),
                 "message_bytes": str(size_bytes),
-                "max_message_bytes": str(allowed),
+                "max_message_bytes": str(limit_bytes),
             },
         )
 
@@ -178,19 +188,19 @@ def _decode_offset_deltas(batch: RecordBatch, payload: bytes) -> Sequence[int]:
 
     The result is a compact array, because it stays in memory for as long as a slow subscriber reads.
     """
-    decoded = decode_payload(
+    record_set = decode_payload(
         payload, compression_codec_of(batch), batch.uncompressed_bytes, new_decompressor()
     )
-    return array("I", offset_deltas(batch, decoded.records))
+    return array("I", offset_deltas(batch, record_set.records))
 
 
-def _encode_trailing_fields(stored: StoredBatch, next_offset: int) -> bytes:
-    batch = stored.batch
-    append_time = batch.format_and_flags & APPEND_TIME
+def _encode_trailing_fields(stored_batch: StoredBatch, next_offset: int) -> bytes:
+    batch = stored_batch.batch
+    has_append_time = batch.format_and_flags & APPEND_TIME
     return SubscribeResponse(
-        partition=stored.partition,
+        partition=stored_batch.partition,
         base_offset=batch.base_offset,
         base_timestamp_ms=batch.first_timestamp_ms,
-        append_time_ms=batch.max_timestamp_ms if append_time else 0,
+        append_time_ms=batch.max_timestamp_ms if has_append_time else 0,
         next_offset=next_offset,
     ).SerializeToString()

@@ -52,7 +52,9 @@ class RecordService:
         """Create the service. `local` has the node's own services that the internal client may call."""
         config = settings.current
         address = config.advertised
-        connector = NodeConnector(ports.network, local, lambda called: called == address)
+        connector = NodeConnector(
+            ports.network, local, lambda target_address: target_address == address
+        )
         policy = CallPolicy(bootstrap_first=True)
         environment = Environment(connector, ports.clock, ports.random)
         self._producer = Producer(
@@ -128,14 +130,14 @@ class RecordService:
         """Refresh the internal producer's metadata whenever the nodes or a topic change. Runs forever."""
         view = self._view
         while True:
-            mark = view.topic_changes.change_count
+            seen_change_count = view.topic_changes.change_count
             nodes = view.nodes()
             await view.wait_for_change()
-            changed = view.topic_changes.changed_since(mark)
-            if changed is None or nodes != view.nodes():
+            changed_names_by_id = view.topic_changes.changed_since(seen_change_count)
+            if changed_names_by_id is None or nodes != view.nodes():
                 self._producer.refresh_soon()
             else:
-                for name in filter(None, changed.values()):
+                for name in filter(None, changed_names_by_id.values()):
                     self._producer.refresh_soon(name)
 
     def _on_task_failed(self, error: BaseException) -> None:

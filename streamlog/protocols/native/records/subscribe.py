@@ -132,73 +132,85 @@ class _Subscription:
         """Assign the partitions, seek to their start offsets, and look up any end offsets."""
         request = self._request
         consumer = self._consumer
-        numbers = list(request.partitions) or await consumer.partitions_for(request.topic)
-        pairs = [TopicPartition(request.topic, number) for number in numbers]
-        starts = await self._start_offsets(pairs)
+        partition_numbers = list(request.partitions) or await consumer.partitions_for(request.topic)
+        partitions = [TopicPartition(request.topic, number) for number in partition_numbers]
+        start_offsets = await self._start_offsets(partitions)
         if request.until_end:
-            ends = await consumer.end_offsets(pairs)
+            end_offsets = await consumer.end_offsets(partitions)
             self._remaining_end_offsets = {
-                pair: end for pair, end in ends.items() if starts[pair] < end
+                partition: end
+                for partition, end in end_offsets.items()
+                if start_offsets[partition] < end
             }
-        consumer.assign(pairs, start=0)
-        for pair, offset in starts.items():
-            await consumer.seek(pair, offset)
+        consumer.assign(partitions, start=0)
+        for partition, offset in start_offsets.items():
+            await consumer.seek(partition, offset)
 
-    async def _start_offsets(self, pairs: list[TopicPartition]) -> Mapping[TopicPartition, int]:
+    async def _start_offsets(
+        self, partitions: list[TopicPartition]
+    ) -> Mapping[TopicPartition, int]:
         request = self._request
         consumer = self._consumer
         match request.start:
             case OffsetSpec.OFFSET_SPEC_EARLIEST:
-                starts = await consumer.beginning_offsets(pairs)
+                start_offsets = await consumer.beginning_offsets(partitions)
             case OffsetSpec.OFFSET_SPEC_UNSPECIFIED | OffsetSpec.OFFSET_SPEC_LATEST:
-                starts = await consumer.end_offsets(pairs)
+                start_offsets = await consumer.end_offsets(partitions)
             case OffsetSpec.OFFSET_SPEC_TIMESTAMP:
-                found = await consumer.offsets_for_times(dict.fromkeys(pairs, request.timestamp_ms))
-                starts = {pair: at.offset for pair, at in found.items()}
-            case other:
+                offsets_for_time = await consumer.offsets_for_times(
+                    dict.fromkeys(partitions, request.timestamp_ms)
+                )
+                start_offsets = {
+                    partition: result.offset for partition, result in offsets_for_time.items()
+                }
+            case unknown_spec:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
-                    f"start is {other}; allowed are 0 to {OffsetSpec.OFFSET_SPEC_TIMESTAMP}",
+                    f"start is {unknown_spec}; allowed are 0 to {OffsetSpec.OFFSET_SPEC_TIMESTAMP}",
                 )
         for start in request.offsets:
-            pair = TopicPartition(request.topic, start.partition)
-            if pair not in starts:
+            partition = TopicPartition(request.topic, start.partition)
+            if partition not in start_offsets:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
                     f"offsets names partition {start.partition}, which is not subscribed to",
                 )
-            starts[pair] = start.offset
-        return starts
+            start_offsets[partition] = start.offset
+        return start_offsets
 
     async def push_records(self, responses: SubscribeResponseSender) -> None:
         """Send records as they arrive, and stop at the end offsets if `until_end` is set."""
         if self._request.until_end and not self._remaining_end_offsets:
             return
         try:
-            async for stored in self._consumer.stored_batches():
-                await responses.send(stored)
-                if self._request.until_end and self._has_reached_all_end_offsets(stored):
+            async for stored_batch in self._consumer.stored_batches():
+                await responses.send(stored_batch)
+                if self._request.until_end and self._has_reached_all_end_offsets(stored_batch):
                     return
         except ClientError as error:
             raise to_streamlog_error(error) from error
 
-    def _has_reached_all_end_offsets(self, stored: StoredBatch) -> bool:
-        pair = TopicPartition(stored.topic, stored.partition)
-        end = self._remaining_end_offsets.get(pair)
-        if end is not None and stored.end_offset >= end:
-            del self._remaining_end_offsets[pair]
+    def _has_reached_all_end_offsets(self, stored_batch: StoredBatch) -> bool:
+        partition = TopicPartition(stored_batch.topic, stored_batch.partition)
+        end_offset = self._remaining_end_offsets.get(partition)
+        if end_offset is not None and stored_batch.end_offset >= end_offset:
+            del self._remaining_end_offsets[partition]
         return not self._remaining_end_offsets
 
     async def follow_new_partitions(self) -> None:
         """Subscribe to partitions that are added to the topic, from their first offset."""
         name = self._request.topic
-        known = len(self._consumer.assignment)
-        all_of_it = not self._request.partitions and not self._request.until_end
+        partition_count = len(self._consumer.assignment)
+        should_follow_topic = not self._request.partitions and not self._request.until_end
         while True:
             # Check before waiting, because partitions may have been added during the start.
             topic = self._view.topic(name)
-            if all_of_it and topic is not None and len(topic.partitions) > known:
-                known = len(topic.partitions)
-                pairs = [(name, number) for number in range(known)]
-                self._consumer.assign(pairs, start="earliest")
+            if (
+                should_follow_topic
+                and topic is not None
+                and len(topic.partitions) > partition_count
+            ):
+                partition_count = len(topic.partitions)
+                partitions = [(name, number) for number in range(partition_count)]
+                self._consumer.assign(partitions, start="earliest")
             await self._view.wait_for_change()

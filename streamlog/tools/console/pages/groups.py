@@ -25,28 +25,32 @@ from streamlog.tools.console.visit import PageHandlers, PageVisit
 from streamlog.tools.doctor.stalls import GroupStall, describe_transaction_wait
 
 
-async def show_group_list(visit: PageVisit) -> Response:
+async def show_group_list(page_request: PageVisit) -> Response:
     """List the consumer groups. By default, the one that is furthest behind comes first."""
-    groups = visit.filter_by_search(await visit.admin.list_groups(), lambda group: group.name)
-    survey = await query_group_lags(visit)
+    groups = page_request.filter_by_search(
+        await page_request.admin.list_groups(), lambda group: group.name
+    )
+    survey = await query_group_lags(page_request)
     lags = survey.value or {}
-    if visit.query["sort"] == "records":
+    if page_request.query["sort"] == "records":
         groups.sort(key=lambda group: lag_sort_key(lags.get(group.name))[1])
-    elif visit.query["sort"] != "name":
+    elif page_request.query["sort"] != "name":
         groups.sort(key=lambda group: lag_sort_key(lags.get(group.name)))
-    most = max((lag.records or 0 for lag in lags.values()), default=0)
-    return visit.page("groups.html", groups=visit.paged(groups), lags=lags, most=most)
+    max_lag_records = max((lag.records or 0 for lag in lags.values()), default=0)
+    return page_request.page(
+        "groups.html", groups=page_request.paged(groups), lags=lags, most=max_lag_records
+    )
 
 
-async def show_group(visit: PageVisit) -> Response:
+async def show_group(page_request: PageVisit) -> Response:
     """Show one consumer group. The partitions with the oldest unread records come first."""
-    name = visit.query["group"]
-    group = await visit.admin.describe_group(name)
-    partitions = sorted(group.partitions, key=lambda each: -(each.lag_seconds or 0))
+    name = page_request.query["group"]
+    group = await page_request.admin.describe_group(name)
+    partitions = sorted(group.partitions, key=lambda partition: -(partition.lag_seconds or 0))
     stall = current_stall(group)
-    history, held = await asyncio.gather(
-        visit.survey(("lag", name), lambda: visit.admin.metric_history(group=name)),
-        _read_unfinished_record(visit, stall),
+    history, unfinished_record_query = await asyncio.gather(
+        page_request.survey(("lag", name), lambda: page_request.admin.metric_history(group=name)),
+        _read_unfinished_record(page_request, stall),
     )
     charts = {
         title: build_chart({"Lag": combine_series(history.value or [], series, max)}, scale)
@@ -55,57 +59,57 @@ async def show_group(visit: PageVisit) -> Response:
             ("Lag in time", "lag_seconds", SECONDS_SCALE),
         )
     }
-    return visit.page(
+    return page_request.page(
         "group.html",
         group=group,
-        partitions=visit.paged(partitions),
-        most=max((each.lag_records or 0 for each in partitions), default=0),
+        partitions=page_request.paged(partitions),
+        most=max((partition.lag_records or 0 for partition in partitions), default=0),
         stall=stall,
         state=group_badge(group, stall),
         transaction_remark=describe_transaction_wait(group),
-        held=held,
+        held=unfinished_record_query,
         history=history,
         charts=charts,
     )
 
 
-async def preview_reset(visit: PageVisit) -> Response:
+async def preview_reset(page_request: PageVisit) -> Response:
     """Show the form that resets a group's offsets, with a preview if the URL has a target in `to`.
 
     The form carries the previewed offsets, so the reset applies exactly those even if the logs grow.
     """
-    group = await visit.admin.describe_group(visit.query["group"], lag=False)
+    group = await page_request.admin.describe_group(page_request.query["group"], lag=False)
     changes = None
     problem = None
-    if visit.query["to"]:
+    if page_request.query["to"]:
         try:
-            changes = await _planned_offset_changes(visit, group)
+            changes = await _planned_offset_changes(page_request, group)
         except ValueError as error:
             problem = error
-    return visit.page(
+    return page_request.page(
         "group_reset.html",
         group=group,
-        topics=list(dict.fromkeys(each.topic for each in group.partitions)),
+        topics=list(dict.fromkeys(partition.topic for partition in group.partitions)),
         changes=changes,
-        shown=visit.paged(changes or []),
+        shown=page_request.paged(changes or []),
         problem=problem,
     )
 
 
-async def reset_offsets(visit: PageVisit) -> Response:
+async def reset_offsets(page_request: PageVisit) -> Response:
     """Reset the group to the form's `offsets`, a list of TOPIC/PARTITION/OFFSET separated by
     spaces.
     """
-    name = visit.query["group"]
-    places = (word.split("/") for word in visit.form["offsets"].split())
-    offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in places}
-    await visit.admin.reset_group_offsets(name, offsets)
+    name = page_request.query["group"]
+    offset_fields = (word.split("/") for word in page_request.form["offsets"].split())
+    offsets = {(topic, int(partition)): int(offset) for topic, partition, offset in offset_fields}
+    await page_request.admin.reset_group_offsets(name, offsets)
     notice = f"The group was reset in {format_count(len(offsets), 'partition')}."
-    return visit.redirect_with_message(notice, "/group", group=name)
+    return page_request.redirect_with_message(notice, "/group", group=name)
 
 
 async def _read_unfinished_record(
-    visit: PageVisit, stall: GroupStall
+    page_request: PageVisit, stall: GroupStall
 ) -> BackgroundQuery[DecodedRecord | None] | None:
     """Read, in the background, the record that a member of a stalled group is still processing.
 
@@ -113,39 +117,42 @@ async def _read_unfinished_record(
     """
     if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
-    held = stall.holdings[0].records
-    pair = TopicPartition(held.topic, held.partition)
-    offsets = range(held.start_offset, held.end_offset)
+    held_records = stall.holdings[0].records
+    topic_partition = TopicPartition(held_records.topic, held_records.partition)
+    offsets = range(held_records.start_offset, held_records.end_offset)
 
     async def read() -> DecodedRecord | None:
-        record = await record_at(visit.client, pair, offsets)
-        return None if record is None else await visit.new_decoder().opened(record)
+        record = await record_at(page_request.client, topic_partition, offsets)
+        return None if record is None else await page_request.new_decoder().opened(record)
 
-    return await visit.read_in_background(("held", pair, offsets), read)
+    return await page_request.read_in_background(("held", topic_partition, offsets), read)
 
 
 async def _planned_offset_changes(
-    visit: PageVisit, group: GroupDescription
+    page_request: PageVisit, group: GroupDescription
 ) -> list[dict[str, Any]]:
     """Return a row for each partition whose committed offset the requested reset would change."""
-    topic = visit.query["topic"]
-    number = visit.query.number("partition")
-    place = visit.query.place("to")
-    pairs = [
-        (each.topic, each.partition)
-        for each in group.partitions
-        if topic in ("", each.topic) and number in (None, each.partition)
+    topic = page_request.query["topic"]
+    partition_id = page_request.query.number("partition")
+    target_position = page_request.query.place("to")
+    partitions = [
+        (partition.topic, partition.partition)
+        for partition in group.partitions
+        if topic in ("", partition.topic) and partition_id in (None, partition.partition)
     ]
-    if not pairs:
+    if not partitions:
         raise ValueError("the group reads no such partition, and has no committed offset for it")
-    bounds = await fetch_partition_bounds(visit.admin, pairs)
-    async with visit.acquire_read_slot():
-        wanted = await resolve_position_to_offsets(
-            visit.admin, lambda: low_prefetch_consumer(visit.client), place, bounds
+    bounds = await fetch_partition_bounds(page_request.admin, partitions)
+    async with page_request.acquire_read_slot():
+        target_offsets = await resolve_position_to_offsets(
+            page_request.admin,
+            lambda: low_prefetch_consumer(page_request.client),
+            target_position,
+            bounds,
         )
-    if refused := describe_out_of_range(wanted, bounds):
-        raise ValueError(f"out of range: offset {refused[0]}")
-    rows = plan_offset_reset(group.partitions, bounds, wanted)
+    if out_of_range_texts := describe_out_of_range(target_offsets, bounds):
+        raise ValueError(f"out of range: offset {out_of_range_texts[0]}")
+    rows = plan_offset_reset(group.partitions, bounds, target_offsets)
     return [row for row in rows if row["offset"] != row["new_offset"]]
 
 

@@ -26,40 +26,44 @@ _BINDING_FIELDS: Final = ("source", "source_kind", "destination", "destination_k
 # Queues.
 
 
-async def show_queue_list(visit: PageVisit) -> Response:
+async def show_queue_list(page_request: PageVisit) -> Response:
     """List the queues of all virtual hosts."""
-    survey = await visit.survey("messaging queues", visit.admin.list_messaging_queues)
-    queues = visit.filter_by_search(survey.value or [], lambda each: f"{each.vhost} {each.name}")
-    if (sort := visit.query["sort"]) in _SORTABLE_COUNTS:
-        queues.sort(key=lambda each: -(getattr(each, sort) or 0))
-    return visit.page("messaging_queues.html", survey=survey, queues=visit.paged(queues))
+    survey = await page_request.survey("messaging queues", page_request.admin.list_messaging_queues)
+    queues = page_request.filter_by_search(
+        survey.value or [], lambda queue: f"{queue.vhost} {queue.name}"
+    )
+    if (sort_field := page_request.query["sort"]) in _SORTABLE_COUNTS:
+        queues.sort(key=lambda queue: -(getattr(queue, sort_field) or 0))
+    return page_request.page(
+        "messaging_queues.html", survey=survey, queues=page_request.paged(queues)
+    )
 
 
-async def show_queue(visit: PageVisit) -> Response:
+async def show_queue(page_request: PageVisit) -> Response:
     """Show a queue with its bindings, and the consumers that hold the most messages."""
-    admin = visit.admin
-    vhost = _vhost_or_default(visit.query)
-    name = visit.query[QUEUE]
+    admin = page_request.admin
+    vhost = _vhost_or_default(page_request.query)
+    name = page_request.query[QUEUE]
     queue = _first_or_not_found(
-        visit, QUEUE, await admin.list_messaging_queues(vhost=vhost, name=name)
+        page_request, QUEUE, await admin.list_messaging_queues(vhost=vhost, name=name)
     )
     bindings = await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name)
     listing = await admin.list_consumers(vhost=vhost, queue=name)
-    consumers = sorted(listing.items, key=lambda each: -each.unacknowledged)[:PAGE_ROWS]
-    return visit.page(
+    consumers = sorted(listing.items, key=lambda consumer: -consumer.unacknowledged)[:PAGE_ROWS]
+    return page_request.page(
         "messaging_queue.html",
         queue=queue,
-        has_topic=bool(queue.topic) and await _topic_exists(visit, queue.topic),
+        has_topic=bool(queue.topic) and await _topic_exists(page_request, queue.topic),
         is_dead_letter_queue=is_dead_letter_queue(name),
-        bindings=visit.paged(bindings),
+        bindings=page_request.paged(bindings),
         listing=listing,
         consumers=consumers,
     )
 
 
-async def _topic_exists(visit: PageVisit, topic: str) -> bool:
+async def _topic_exists(page_request: PageVisit, topic: str) -> bool:
     try:
-        await visit.admin.describe_topic(topic)
+        await page_request.admin.describe_topic(topic)
     except ClientError as error:
         return not isinstance(error, TopicUnknown)
     return True
@@ -79,8 +83,12 @@ async def purge_queue(visit: PageVisit) -> Response:
     """Delete a queue's ready messages. The visitor must have typed its name to confirm."""
     name = _confirmed_name(visit, QUEUE)
     vhost = _vhost_or_default(visit.query)
-    dropped = format_count(await visit.admin.purge_messaging_queue(name, vhost=vhost), "message")
-    return visit.redirect_with_message(f"Dropped {dropped}.", visit.path, vhost=vhost, queue=name)
+    dropped_count_text = format_count(
+        await visit.admin.purge_messaging_queue(name, vhost=vhost), "message"
+    )
+    return visit.redirect_with_message(
+        f"Dropped {dropped_count_text}.", visit.path, vhost=vhost, queue=name
+    )
 
 
 async def delete_queue(visit: PageVisit) -> Response:
@@ -93,35 +101,43 @@ async def delete_queue(visit: PageVisit) -> Response:
 # Exchanges and bindings.
 
 
-async def show_exchange_list(visit: PageVisit) -> Response:
+async def show_exchange_list(page_request: PageVisit) -> Response:
     """List the exchanges of all virtual hosts. The unused built-in ones come last."""
-    survey = await visit.survey("exchanges", visit.admin.list_exchanges)
-    found = visit.filter_by_search(survey.value or [], lambda each: f"{each.vhost} {each.name}")
-    found.sort(key=lambda each: each.name.startswith("amq.") and not each.bindings)
-    return visit.page("messaging_exchanges.html", survey=survey, exchanges=visit.paged(found))
+    survey = await page_request.survey("exchanges", page_request.admin.list_exchanges)
+    exchanges = page_request.filter_by_search(
+        survey.value or [], lambda exchange: f"{exchange.vhost} {exchange.name}"
+    )
+    exchanges.sort(key=lambda exchange: exchange.name.startswith("amq.") and not exchange.bindings)
+    return page_request.page(
+        "messaging_exchanges.html", survey=survey, exchanges=page_request.paged(exchanges)
+    )
 
 
-async def show_exchange(visit: PageVisit) -> Response:
+async def show_exchange(page_request: PageVisit) -> Response:
     """Show an exchange with the bindings from it and to it."""
-    admin = visit.admin
-    vhost = _vhost_or_default(visit.query)
-    name = visit.query[EXCHANGE]
+    admin = page_request.admin
+    vhost = _vhost_or_default(page_request.query)
+    name = page_request.query[EXCHANGE]
     exchange = _first_or_not_found(
-        visit, EXCHANGE, await admin.list_exchanges(vhost=vhost, name=name)
+        page_request, EXCHANGE, await admin.list_exchanges(vhost=vhost, name=name)
     )
     bindings = await admin.list_bindings(vhost=vhost, kind=EXCHANGE, name=name)
-    return visit.page("messaging_exchange.html", exchange=exchange, bindings=visit.paged(bindings))
+    return page_request.page(
+        "messaging_exchange.html", exchange=exchange, bindings=page_request.paged(bindings)
+    )
 
 
-async def create_exchange(visit: PageVisit) -> Response:
+async def create_exchange(page_request: PageVisit) -> Response:
     """Create a durable exchange."""
-    name = visit.form["name"].strip()
-    vhost = _vhost_or_default(visit.form)
-    is_new = await visit.admin.declare_exchange(
-        name, visit.form["type"], vhost=vhost, arguments=_parse_form_arguments(visit)
+    name = page_request.form["name"].strip()
+    vhost = _vhost_or_default(page_request.form)
+    is_new = await page_request.admin.declare_exchange(
+        name, page_request.form["type"], vhost=vhost, arguments=_parse_form_arguments(page_request)
     )
     notice = _creation_message(f"Exchange {name}", is_new=is_new)
-    return visit.redirect_with_message(notice, "/messaging/exchange", vhost=vhost, exchange=name)
+    return page_request.redirect_with_message(
+        notice, "/messaging/exchange", vhost=vhost, exchange=name
+    )
 
 
 async def delete_exchange(visit: PageVisit) -> Response:
@@ -139,13 +155,13 @@ async def bind(visit: PageVisit) -> Response:
     form = visit.form
     name = visit.query[EXCHANGE]
     vhost = _vhost_or_default(visit.query)
-    other = form["name"].strip()
-    ends = name, EXCHANGE, other, form["kind"]
+    other_end_name = form["name"].strip()
+    binding_ends = name, EXCHANGE, other_end_name, form["kind"]
     if form["kind"] == "from topic":
-        ends = other, "topic", name, EXCHANGE
-    fields = dict(zip(_BINDING_FIELDS, (*ends, form["key"].strip()), strict=True))
-    if why := explain_foreign_wildcards(name, fields["key"]):
-        raise ValueError(why)
+        binding_ends = other_end_name, "topic", name, EXCHANGE
+    fields = dict(zip(_BINDING_FIELDS, (*binding_ends, form["key"].strip()), strict=True))
+    if error_message := explain_foreign_wildcards(name, fields["key"]):
+        raise ValueError(error_message)
     is_new = await visit.admin.declare_binding(
         **fields, vhost=vhost, arguments=_parse_form_arguments(visit)
     )
@@ -154,31 +170,39 @@ async def bind(visit: PageVisit) -> Response:
     )
 
 
-async def unbind(visit: PageVisit) -> Response:
+async def unbind(page_request: PageVisit) -> Response:
     """Delete the binding that the form's hidden fields describe."""
-    fields = {name: visit.form[name] for name in _BINDING_FIELDS}
-    vhost = _vhost_or_default(visit.query)
-    existed = await visit.admin.delete_binding(
-        **fields, vhost=vhost, arguments=_parse_form_arguments(visit)
+    fields = {name: page_request.form[name] for name in _BINDING_FIELDS}
+    vhost = _vhost_or_default(page_request.query)
+    was_deleted = await page_request.admin.delete_binding(
+        **fields, vhost=vhost, arguments=_parse_form_arguments(page_request)
     )
-    notice = "The binding was removed." if existed else "The binding no longer exists."
-    return visit.redirect_with_message(
-        notice, visit.path, vhost=vhost, queue=visit.query[QUEUE], exchange=visit.query[EXCHANGE]
+    notice = "The binding was removed." if was_deleted else "The binding no longer exists."
+    return page_request.redirect_with_message(
+        notice,
+        page_request.path,
+        vhost=vhost,
+        queue=page_request.query[QUEUE],
+        exchange=page_request.query[EXCHANGE],
     )
 
 
 # Connections and virtual hosts.
 
 
-async def show_connection_list(visit: PageVisit) -> Response:
+async def show_connection_list(page_request: PageVisit) -> Response:
     """List the connections of all nodes, oldest first."""
-    listing = await visit.admin.list_connections()
-    found = visit.filter_by_search(
+    listing = await page_request.admin.list_connections()
+    connections = page_request.filter_by_search(
         listing.items,
-        lambda e: f"{e.connection_id} {e.vhost} {e.user} {e.address} {e.name} {e.protocol}",
+        lambda connection: (
+            f"{connection.connection_id} {connection.vhost} {connection.user} {connection.address} {connection.name} {connection.protocol}"
+        ),
     )
-    found.sort(key=lambda each: each.opened_at_ms)
-    return visit.page("messaging_connections.html", listing=listing, connections=visit.paged(found))
+    connections.sort(key=lambda connection: connection.opened_at_ms)
+    return page_request.page(
+        "messaging_connections.html", listing=listing, connections=page_request.paged(connections)
+    )
 
 
 async def close_connection(visit: PageVisit) -> Response:
@@ -189,17 +213,17 @@ async def close_connection(visit: PageVisit) -> Response:
     )
 
 
-async def show_vhost_list(visit: PageVisit) -> Response:
+async def show_vhost_list(page_request: PageVisit) -> Response:
     """List the virtual hosts."""
-    vhosts = visit.paged(await visit.admin.list_virtual_hosts())
-    return visit.page("messaging_vhosts.html", vhosts=vhosts)
+    vhosts = page_request.paged(await page_request.admin.list_virtual_hosts())
+    return page_request.page("messaging_vhosts.html", vhosts=vhosts)
 
 
-async def create_vhost(visit: PageVisit) -> Response:
+async def create_vhost(page_request: PageVisit) -> Response:
     """Create a virtual host."""
-    is_new = await visit.admin.create_virtual_host(name := visit.form["name"].strip())
-    return visit.redirect_with_message(
-        _creation_message(f"Virtual host {name}", is_new=is_new), visit.path
+    is_new = await page_request.admin.create_virtual_host(name := page_request.form["name"].strip())
+    return page_request.redirect_with_message(
+        _creation_message(f"Virtual host {name}", is_new=is_new), page_request.path
     )
 
 
@@ -207,37 +231,37 @@ def _vhost_or_default(fields: RequestFields) -> str:
     return fields["vhost"] or DEFAULT_VHOST
 
 
-def _parse_form_arguments(visit: PageVisit) -> dict[str, Any]:
+def _parse_form_arguments(page_request: PageVisit) -> dict[str, Any]:
     try:
-        return parse_arguments(visit.form["arguments"].strip())
+        return parse_arguments(page_request.form["arguments"].strip())
     except StreamlogError as error:
         raise ValueError(error.message) from None
 
 
-def _first_or_not_found(visit: PageVisit, kind: str, found: Sequence[T]) -> T:
+def _first_or_not_found(page_request: PageVisit, kind: str, matches: Sequence[T]) -> T:
     """Return the queue or exchange that a lookup found, or raise a "not found" ClientError."""
-    if not found:
-        vhost = _vhost_or_default(visit.query)
-        name = visit.query[kind]
+    if not matches:
+        vhost = _vhost_or_default(page_request.query)
+        name = page_request.query[kind]
         reason = Reason.UNKNOWN_QUEUE if kind == QUEUE else Reason.UNKNOWN_EXCHANGE
         raise local_error(
             reason, f"the virtual host {vhost!r} has no {kind} {name!r} that you may see"
         )
-    return found[0]
+    return matches[0]
 
 
-def _confirmed_name(visit: PageVisit, kind: str) -> str:
+def _confirmed_name(page_request: PageVisit, kind: str) -> str:
     """Return the name of the page's queue or exchange, once the visitor has typed it to confirm.
 
     Raises ValueError if the form's field `confirm` has another text.
     """
-    if visit.form["confirm"].strip() != (name := visit.query[kind]).strip():
+    if page_request.form["confirm"].strip() != (name := page_request.query[kind]).strip():
         raise ValueError(f"type {name} to confirm; nothing was changed")
     return name
 
 
-def _creation_message(what: str, *, is_new: bool) -> str:
-    return f"{what} was created." if is_new else f"{what} exists already."
+def _creation_message(subject: str, *, is_new: bool) -> str:
+    return f"{subject} was created." if is_new else f"{subject} exists already."
 
 
 PAGES: Final = {

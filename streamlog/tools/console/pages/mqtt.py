@@ -16,11 +16,13 @@ PREVIEW_BYTES: Final = 80
 PAYLOAD_BYTES: Final = 16 << 10
 
 
-async def overview(visit: PageVisit) -> Response:
+async def overview(page_request: PageVisit) -> Response:
     """Show MQTT's usage totals, and the bindings between MQTT topics and streamlog topics."""
-    usage = await visit.admin.describe_mqtt()
-    bindings = await visit.admin.list_mqtt_bindings()
-    return visit.page("mqtt_bindings.html", usage=usage, bindings=visit.paged(bindings))
+    usage = await page_request.admin.describe_mqtt()
+    bindings = await page_request.admin.list_mqtt_bindings()
+    return page_request.page(
+        "mqtt_bindings.html", usage=usage, bindings=page_request.paged(bindings)
+    )
 
 
 async def bind(visit: PageVisit) -> Response:
@@ -31,57 +33,65 @@ async def bind(visit: PageVisit) -> Response:
     )
 
 
-async def unbind(visit: PageVisit) -> Response:
+async def unbind(page_request: PageVisit) -> Response:
     """Delete the binding that the form's hidden fields describe."""
-    existed = await visit.admin.unbind_mqtt(**_binding_from_form(visit))
-    return visit.redirect_with_message(
-        f"The binding {'was removed' if existed else 'no longer exists'}.", visit.path
+    was_removed = await page_request.admin.unbind_mqtt(**_binding_from_form(page_request))
+    return page_request.redirect_with_message(
+        f"The binding {'was removed' if was_removed else 'no longer exists'}.", page_request.path
     )
 
 
-def _binding_from_form(visit: PageVisit) -> dict[str, Any]:
-    topics = {name: visit.form[name].strip() or None for name in ("to_topic", "from_topic")}
-    vhost = visit.form["vhost"] or DEFAULT_VHOST
-    return {"topic_filter": visit.form["topic_filter"] or None, "vhost": vhost, **topics}
+def _binding_from_form(page_request: PageVisit) -> dict[str, Any]:
+    topics = {name: page_request.form[name].strip() or None for name in ("to_topic", "from_topic")}
+    vhost = page_request.form["vhost"] or DEFAULT_VHOST
+    return {"topic_filter": page_request.form["topic_filter"] or None, "vhost": vhost, **topics}
 
 
-async def show_session_list(visit: PageVisit) -> Response:
+async def show_session_list(page_request: PageVisit) -> Response:
     """Show the MQTT sessions. A search for one client id also shows that client's subscriptions."""
-    found = await visit.admin.list_mqtt_sessions(
-        user=visit.query["user"] or None,
-        client_id=visit.query["client"] or None,
-        only_full=bool(visit.query["full"]),
+    sessions = await page_request.admin.list_mqtt_sessions(
+        user=page_request.query["user"] or None,
+        client_id=page_request.query["client"] or None,
+        only_full=bool(page_request.query["full"]),
         limit=LISTED_MAX,
     )
-    return visit.page("mqtt_sessions.html", sessions=visit.paged(found), most=LISTED_MAX)
+    return page_request.page(
+        "mqtt_sessions.html", sessions=page_request.paged(sessions), most=LISTED_MAX
+    )
 
 
-async def delete_session(visit: PageVisit) -> Response:
+async def delete_session(page_request: PageVisit) -> Response:
     """Delete the MQTT session that the form names."""
-    form = visit.form
-    existed = await visit.admin.delete_mqtt_session(
+    form = page_request.form
+    was_deleted = await page_request.admin.delete_mqtt_session(
         form["client"], user=form["user"], vhost=form["vhost"]
     )
-    return visit.redirect_with_message(
-        f"The session {'was deleted' if existed else 'had ended'}.", visit.path
+    return page_request.redirect_with_message(
+        f"The session {'was deleted' if was_deleted else 'had ended'}.", page_request.path
     )
 
 
-async def show_retained_messages(visit: PageVisit) -> Response:
+async def show_retained_messages(page_request: PageVisit) -> Response:
     """List retained messages. A search for one topic shows more of its payload."""
-    text = visit.query["q"] or "#"
-    size = PREVIEW_BYTES if "+" in text or "#" in text else PAYLOAD_BYTES
-    found = await visit.admin.list_retained_messages(text, payload_bytes=size, limit=LISTED_MAX)
-    return visit.page("mqtt_retained.html", messages=visit.paged(found), most=LISTED_MAX)
-
-
-async def delete_retained(visit: PageVisit) -> Response:
-    """Delete one retained message."""
-    count = await visit.admin.delete_retained_messages(
-        visit.form["topic"], vhost=visit.form["vhost"]
+    topic_filter = page_request.query["q"] or "#"
+    payload_bytes = PREVIEW_BYTES if "+" in topic_filter or "#" in topic_filter else PAYLOAD_BYTES
+    retained_messages = await page_request.admin.list_retained_messages(
+        topic_filter, payload_bytes=payload_bytes, limit=LISTED_MAX
     )
-    return visit.redirect_with_message(
-        f"Deleted {format_count(count, 'retained message')}.", visit.path, q=visit.query["q"]
+    return page_request.page(
+        "mqtt_retained.html", messages=page_request.paged(retained_messages), most=LISTED_MAX
+    )
+
+
+async def delete_retained(page_request: PageVisit) -> Response:
+    """Delete one retained message."""
+    deleted_count = await page_request.admin.delete_retained_messages(
+        page_request.form["topic"], vhost=page_request.form["vhost"]
+    )
+    return page_request.redirect_with_message(
+        f"Deleted {format_count(deleted_count, 'retained message')}.",
+        page_request.path,
+        q=page_request.query["q"],
     )
 
 

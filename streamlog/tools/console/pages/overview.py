@@ -20,30 +20,30 @@ from streamlog.tools.doctor import diagnose
 GROUPS_SHOWN: Final = 5
 
 
-async def overview(visit: PageVisit) -> Response:
+async def overview(page_request: PageVisit) -> Response:
     """Show the start page, with the doctor's findings, the traffic, the nodes and the consumer lag.
 
     Each section has its own background query, so a slow one does not delay the others.
     """
-    cluster = await visit.survey("cluster", visit.admin.describe_cluster)
+    cluster = await page_request.survey("cluster", page_request.admin.describe_cluster)
     # The nodes are part of the survey's key, so a cached "Healthy" never appears beside a dead node.
     nodes = cluster.value and cluster.value.nodes
     traffic, findings, storage, lags = await asyncio.gather(
-        visit.survey("traffic", visit.admin.metric_history),
-        visit.survey(("findings", nodes), lambda: diagnose(visit.client)),
-        query_storage_totals(visit),
-        query_group_lags(visit),
+        page_request.survey("traffic", page_request.admin.metric_history),
+        page_request.survey(("findings", nodes), lambda: diagnose(page_request.client)),
+        query_storage_totals(page_request),
+        query_group_lags(page_request),
     )
     history = traffic.value or []
-    behind = [lag for lag in (lags.value or {}).values() if lag.records]
-    return visit.page(
+    lagging_groups = [lag for lag in (lags.value or {}).values() if lag.records]
+    return page_request.page(
         "overview.html",
         cluster=cluster,
         traffic=traffic,
         findings=findings,
         storage=storage,
         lags=lags,
-        behind=sorted(behind, key=lag_sort_key)[:GROUPS_SHOWN],
+        behind=sorted(lagging_groups, key=lag_sort_key)[:GROUPS_SHOWN],
         charts=traffic_charts(history),
         rates={
             name: latest_value(combine_series(history, name))

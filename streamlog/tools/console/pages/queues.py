@@ -40,10 +40,12 @@ FORM_SETTINGS: Final = ("lease.ms", "max.deliveries", "order")
 """The settings that the form for a new queue offers."""
 
 
-async def show_queue_list(visit: PageVisit) -> Response:
+async def show_queue_list(page_request: PageVisit) -> Response:
     """Show the queues, each with its number of dead letters if the user may read them."""
-    queues = visit.paged(
-        visit.filter_by_search(await visit.admin.list_queues(), lambda queue: queue.name)
+    queues = page_request.paged(
+        page_request.filter_by_search(
+            await page_request.admin.list_queues(), lambda queue: queue.name
+        )
     )
     names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
 
@@ -51,17 +53,21 @@ async def show_queue_list(visit: PageVisit) -> Response:
         counts = {}
         for name in names:
             with suppress(ClientError):
-                if (in_sqs := await find_sqs_dead_letter_queue(visit.admin, name)) is None:
-                    counts[name] = await _count_dead_letters(visit, name, DeadLetterFilter())
-                elif in_sqs.messages is not None:
-                    counts[name] = in_sqs.messages
+                if (
+                    sqs_dead_letter_queue := await find_sqs_dead_letter_queue(
+                        page_request.admin, name
+                    )
+                ) is None:
+                    counts[name] = await _count_dead_letters(page_request, name, DeadLetterFilter())
+                elif sqs_dead_letter_queue.messages is not None:
+                    counts[name] = sqs_dead_letter_queue.messages
         return counts
 
-    dead = await visit.read_in_background(("dead", *names), count)
-    return visit.page(
+    dead_letter_counts = await page_request.read_in_background(("dead", *names), count)
+    return page_request.page(
         "queues.html",
         queues=queues,
-        dead=dead.value or {},
+        dead=dead_letter_counts.value or {},
         most=DEAD_LETTERS_COUNTED_MAX,
         defaults=_readable_settings({}),
     )
@@ -83,55 +89,59 @@ async def create_queue(visit: PageVisit) -> Response:
     return visit.redirect_with_message(notice, "/queue", queue=name)
 
 
-async def show_queue(visit: PageVisit) -> Response:
-    """Show one queue and its oldest dead letters, which the URL's `error` filters by error text."""
-    name = visit.query["queue"]
-    error = visit.query["error"]
-    queue = await visit.admin.describe_queue(name)
-    topic = queue.settings.get(DEAD_LETTER_TOPIC_SETTING)
-    in_sqs = await find_sqs_dead_letter_queue(visit.admin, queue)
+async def show_queue(page_request: PageVisit) -> Response:
+    """Show one queue and its oldest dead letters, which the URL's `error_text` filters by error text."""
+    name = page_request.query["queue"]
+    error_text = page_request.query["error"]
+    queue = await page_request.admin.describe_queue(name)
+    dead_letter_topic = queue.settings.get(DEAD_LETTER_TOPIC_SETTING)
+    sqs_dead_letter_queue = await find_sqs_dead_letter_queue(page_request.admin, queue)
 
     async def find() -> tuple[list[tuple[DeadLetter, KeyValuePreview]], int]:
-        if in_sqs or not topic:
+        if sqs_dead_letter_queue or not dead_letter_topic:
             return [], 0
-        where = DeadLetterFilter(error=error)
-        letters = await visit.admin.list_dead_letters(name, where=where, limit=PAGE_ROWS)
-        count = (
-            len(letters)
-            if len(letters) < PAGE_ROWS
-            else await _count_dead_letters(visit, name, where)
+        dead_letter_filter = DeadLetterFilter(error=error_text)
+        dead_letters = await page_request.admin.list_dead_letters(
+            name, where=dead_letter_filter, limit=PAGE_ROWS
         )
-        previews = await visit.new_decoder().previews(letters)
-        return list(zip(map(_without_contents, letters), previews, strict=True)), count
+        count = (
+            len(dead_letters)
+            if len(dead_letters) < PAGE_ROWS
+            else await _count_dead_letters(page_request, name, dead_letter_filter)
+        )
+        previews = await page_request.new_decoder().previews(dead_letters)
+        return list(zip(map(_without_contents, dead_letters), previews, strict=True)), count
 
-    dead, history, scheduled = await asyncio.gather(
-        visit.read_in_background(("letters", name, error), find),
-        visit.survey(("queue", name), lambda: visit.admin.queue_history(name)),
-        visit.read_in_background(
-            ("scheduled", name), lambda: count_scheduled_messages(visit.admin, queue)
+    dead_letters_query, history, scheduled_count_query = await asyncio.gather(
+        page_request.read_in_background(("letters", name, error_text), find),
+        page_request.survey(("queue", name), lambda: page_request.admin.queue_history(name)),
+        page_request.read_in_background(
+            ("scheduled", name), lambda: count_scheduled_messages(page_request.admin, queue)
         ),
     )
-    return visit.page(
+    return page_request.page(
         "queue_overview.html",
         queue=queue,
-        dead=dead,
-        dead_letter_topic=topic,
-        in_sqs=in_sqs,
+        dead=dead_letters_query,
+        dead_letter_topic=dead_letter_topic,
+        in_sqs=sqs_dead_letter_queue,
         most=DEAD_LETTERS_COUNTED_MAX,
         settings=_readable_settings(queue.settings),
         history=history,
-        scheduled=scheduled.value,
+        scheduled=scheduled_count_query.value,
         charts=_queue_charts(history.value or [], queue.created_at_ms),
     )
 
 
-async def peek_messages(visit: PageVisit) -> Response:
+async def peek_messages(page_request: PageVisit) -> Response:
     """Show the oldest messages, which stay in the queue."""
-    queue = await visit.admin.describe_queue(visit.query["queue"])
-    async with visit.acquire_read_slot():
-        messages = await visit.admin.peek_queue(queue.name, PAGE_ROWS)
-        previews = await visit.new_decoder().previews(messages)
-    return visit.page("queue_messages.html", queue=queue, messages=messages, previews=previews)
+    queue = await page_request.admin.describe_queue(page_request.query["queue"])
+    async with page_request.acquire_read_slot():
+        messages = await page_request.admin.peek_queue(queue.name, PAGE_ROWS)
+        previews = await page_request.new_decoder().previews(messages)
+    return page_request.page(
+        "queue_messages.html", queue=queue, messages=messages, previews=previews
+    )
 
 
 async def pause(visit: PageVisit) -> Response:
@@ -148,38 +158,46 @@ async def resume(visit: PageVisit) -> Response:
     return visit.redirect_with_message(f"Queue {name} was resumed.", visit.path, queue=name)
 
 
-async def purge(visit: PageVisit) -> Response:
+async def purge(page_request: PageVisit) -> Response:
     """Drop all messages. The visitor must have typed the queue's name."""
-    name = visit.query["queue"]
-    if visit.form["confirm"].strip() != name:
+    name = page_request.query["queue"]
+    if page_request.form["confirm"].strip() != name:
         raise ValueError(f"type {name} to purge this queue; nothing was dropped")
-    await visit.admin.purge_queue(name)
-    return visit.redirect_with_message(f"Queue {name} was purged.", visit.path, queue=name)
+    await page_request.admin.purge_queue(name)
+    return page_request.redirect_with_message(
+        f"Queue {name} was purged.", page_request.path, queue=name
+    )
 
 
 async def redrive(visit: PageVisit) -> Response:
-    """Retry the dead letter with the form's `id`, or the oldest `count` that match the error filter."""
+    """Retry the dead letter with the form's `id`, or the oldest `redriven_count` that match the error filter."""
     name = visit.query["queue"]
-    error = visit.query["error"]
+    error_text = visit.query["error"]
     form = visit.form
-    where = DeadLetterFilter(ids=[form["id"]] if form["id"] else None, error=error)
+    dead_letter_filter = DeadLetterFilter(
+        ids=[form["id"]] if form["id"] else None, error=error_text
+    )
     limit = form.number("count", 1, DEAD_LETTERS_COUNTED_MAX) or 1
-    if in_sqs := await find_sqs_dead_letter_queue(visit.admin, name):
-        raise ValueError(in_sqs.redrive_warning)
+    if sqs_dead_letter_queue := await find_sqs_dead_letter_queue(visit.admin, name):
+        raise ValueError(sqs_dead_letter_queue.redrive_warning)
     try:
         async with asyncio.timeout(REDRIVE_TIMEOUT_S):
-            count = await visit.admin.redrive_dead_letters(name, where=where, limit=limit)
+            redriven_count = await visit.admin.redrive_dead_letters(
+                name, where=dead_letter_filter, limit=limit
+            )
     except TimeoutError:
         raise TimeoutError(
             f"the redrive did not finish within {REDRIVE_TIMEOUT_S} s; the list shows the remaining dead letters"
         ) from None
-    notice = f"Redrove {format_count(count, 'dead letter')}."
-    return visit.redirect_with_message(notice, visit.path, queue=name, error=error)
+    notice = f"Redrove {format_count(redriven_count, 'dead letter')}."
+    return visit.redirect_with_message(notice, visit.path, queue=name, error=error_text)
 
 
-async def _count_dead_letters(visit: PageVisit, name: str, where: DeadLetterFilter) -> int:
-    return await visit.admin.redrive_dead_letters(
-        name, where=where, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
+async def _count_dead_letters(
+    page_request: PageVisit, name: str, dead_letter_filter: DeadLetterFilter
+) -> int:
+    return await page_request.admin.redrive_dead_letters(
+        name, where=dead_letter_filter, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
     )
 
 
@@ -188,20 +206,22 @@ def _without_contents(letter: DeadLetter) -> DeadLetter:
     return replace(letter, key=None, value=None, headers=())
 
 
-def _readable_settings(changed: Mapping[str, str]) -> dict[str, str]:
+def _readable_settings(overrides: Mapping[str, str]) -> dict[str, str]:
     """Return all settings of a queue, including the defaults, formatted with units for display."""
-    defaults = {key: each.format(each.default) for key, each in QUEUE_SETTINGS.items()}
+    defaults = {key: setting.format(setting.default) for key, setting in QUEUE_SETTINGS.items()}
     return {
         key: format_for_display(QUEUE_SETTINGS, key, text)
-        for key, text in {**defaults, **changed}.items()
+        for key, text in {**defaults, **overrides}.items()
     }
 
 
 def _queue_charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
     def points(name: str) -> Points:
         """Earlier points belong to a deleted queue of the same name."""
-        found = combine_series(history, f"queue_{name}", max)
-        return {at_ms: value for at_ms, value in found.items() if at_ms + STEP_MS > created_at_ms}
+        all_points = combine_series(history, f"queue_{name}", max)
+        return {
+            at_ms: value for at_ms, value in all_points.items() if at_ms + STEP_MS > created_at_ms
+        }
 
     depth = {"Backlog": points("backlog"), "Leased": points("leased")}
     rates = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}

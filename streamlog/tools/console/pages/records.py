@@ -31,93 +31,107 @@ READ_TIMEOUT_S: Final = 10
 PRODUCE_TIMEOUT_MS: Final = 10_000
 
 
-async def browse(visit: PageVisit) -> Response:
+async def browse(page_request: PageVisit) -> Response:
     """Show one page of a topic's records, newest first, or oldest first if the URL has `from`.
 
     The URL's `cursor` refers to the offsets that the previous page left unsearched.
     """
-    top = await topic_heading_context(visit)
-    query = visit.query
-    cursors = visit.session.cursors
+    heading_context = await topic_heading_context(page_request)
+    query = page_request.query
+    cursors = page_request.session.cursors
 
     async def find() -> tuple[SearchPage, str, bool]:
         is_held = False
         if not query["cursor"]:
-            remaining, is_held = await _offsets_to_search(visit, top["topic"])
-        elif (kept := cursors.get(query["cursor"])) is not None:
-            remaining = kept
+            remaining_offsets, is_held = await _offsets_to_search(
+                page_request, heading_context["topic"]
+            )
+        elif (cursor_offsets := cursors.get(query["cursor"])) is not None:
+            remaining_offsets = cursor_offsets
         else:
             raise ValueError("this search has expired; search again")
-        found = await search(
-            visit.client,
-            visit.new_decoder(),
-            remaining,
-            _filter_from_query(visit),
+        search_page = await search(
+            page_request.client,
+            page_request.new_decoder(),
+            remaining_offsets,
+            _filter_from_query(page_request),
             newest=not query["from"],
         )
-        cursor = cursors.put(found.remaining, visit.caller) if found.remaining else ""
-        return found, cursor, is_held
+        cursor = (
+            cursors.put(search_page.remaining, page_request.caller) if search_page.remaining else ""
+        )
+        return search_page, cursor, is_held
 
-    result = await visit.read_in_background(visit.here(), find)
-    return visit.page(
+    result = await page_request.read_in_background(page_request.here(), find)
+    return page_request.page(
         "topic_records.html",
-        **top,
-        **await topic_size_and_rate(visit),
+        **heading_context,
+        **await topic_size_and_rate(page_request),
         result=result,
         offsets_in=count_offsets,
     )
 
 
-async def tail(visit: PageVisit) -> Response:
+async def tail(page_request: PageVisit) -> Response:
     """Show the newest records that arrived since the browser's last poll, for the live view.
 
     At most one page is shown, and the rest are only counted. The browser polls once per second, so its
     traffic is bounded however fast the topic is written.
     """
-    topic = await visit.admin.describe_topic(visit.query["topic"])
+    topic = await page_request.admin.describe_topic(page_request.query["topic"])
     bounds = await bounds_before_open_transactions(
-        visit.admin, await fetch_partition_bounds(visit.admin, _selected_partitions(visit, topic))
+        page_request.admin,
+        await fetch_partition_bounds(page_request.admin, _selected_partitions(page_request, topic)),
     )
-    logs = {TopicPartition(*pair): range(*each) for pair, each in bounds.items()}
-    before = visit.session.cursors.get(visit.query["cursor"]) or {}
-    new = {pair: range(before.get(pair, log).stop, log.stop) for pair, log in logs.items()}
-    async with asyncio.timeout(READ_TIMEOUT_S), visit.acquire_read_slot():
-        found = await search(
-            visit.client, visit.new_decoder(), new, _filter_from_query(visit), newest=True
+    log_ranges = {
+        TopicPartition(*partition): range(*log_bounds) for partition, log_bounds in bounds.items()
+    }
+    previous_ranges = page_request.session.cursors.get(page_request.query["cursor"]) or {}
+    new_ranges = {
+        partition: range(previous_ranges.get(partition, log_range).stop, log_range.stop)
+        for partition, log_range in log_ranges.items()
+    }
+    async with asyncio.timeout(READ_TIMEOUT_S), page_request.acquire_read_slot():
+        search_page = await search(
+            page_request.client,
+            page_request.new_decoder(),
+            new_ranges,
+            _filter_from_query(page_request),
+            newest=True,
         )
-    visit.session.cursors.take(visit.query["cursor"])
-    return visit.page(
+    page_request.session.cursors.take(page_request.query["cursor"])
+    return page_request.page(
         "tail.html",
         topic=topic,
-        rows=found.rows,
-        is_interrupted=bool(visit.query["cursor"] and not before),
-        skipped=count_offsets(found.remaining),
-        cursor=visit.session.cursors.put(logs, visit.caller),
+        rows=search_page.rows,
+        is_interrupted=bool(page_request.query["cursor"] and not previous_ranges),
+        skipped=count_offsets(search_page.remaining),
+        cursor=page_request.session.cursors.put(log_ranges, page_request.caller),
     )
 
 
-async def show_record(visit: PageVisit) -> Response:
+async def show_record(page_request: PageVisit) -> Response:
     """Show the first record at or after an offset."""
-    record = await _read_requested_record(visit)
-    async with visit.acquire_read_slot():
-        opened = await visit.new_decoder().opened(record)
-    return visit.page("record.html", record=record, opened=opened)
+    record = await _read_requested_record(page_request)
+    async with page_request.acquire_read_slot():
+        decoded_record = await page_request.new_decoder().opened(record)
+    return page_request.page("record.html", record=record, opened=decoded_record)
 
 
-async def download_value(visit: PageVisit) -> Response:
+async def download_value(page_request: PageVisit) -> Response:
     """Send a record's raw value, with a media type that browsers do not render."""
-    record = await _read_requested_record(visit)
+    record = await _read_requested_record(page_request)
     name = f"{record.topic}-{record.partition}-{record.offset}.bin"
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
     return Response(record.value or b"", headers=headers, media_type="application/octet-stream")
 
 
-async def show_produce_form(visit: PageVisit) -> Response:
+async def show_produce_form(page_request: PageVisit) -> Response:
     """Show the form that produces a record."""
-    return visit.page(
+    return page_request.page(
         "topic_produce.html",
-        **await topic_heading_context(visit),
-        **await topic_size_and_rate(visit),
+        **await topic_heading_context(page_request),
+        **await topic_size_and_rate(page_request),
     )
 
 
@@ -142,62 +156,76 @@ async def produce(visit: PageVisit) -> Response:
     key = form["key"].encode() or None
     partition = form.number("partition")
     async with visit.client.producer(delivery_timeout_ms=PRODUCE_TIMEOUT_MS) as producer:
-        at = await producer.send(topic, value, key=key, headers=headers, partition=partition)
-    notice = f"The record is stored in partition {at.partition} at offset {at.offset}."
+        record_metadata = await producer.send(
+            topic, value, key=key, headers=headers, partition=partition
+        )
+    notice = f"The record is stored in partition {record_metadata.partition} at offset {record_metadata.offset}."
     return visit.redirect_with_message(notice, "/topic", topic=topic)
 
 
-def _filter_from_query(visit: PageVisit) -> SearchFilter:
-    query = visit.query
+def _filter_from_query(page_request: PageVisit) -> SearchFilter:
+    query = page_request.query
     return SearchFilter(query["key"].encode(), query["value"].encode(), query["header"])
 
 
-def _selected_partitions(visit: PageVisit, topic: TopicDescription) -> list[TopicPartition]:
-    count = len(topic.partitions)
-    number = visit.query.number("partition", 0, count - 1)
-    return [TopicPartition(topic.name, n) for n in (range(count) if number is None else [number])]
+def _selected_partitions(page_request: PageVisit, topic: TopicDescription) -> list[TopicPartition]:
+    partition_count = len(topic.partitions)
+    selected_id = page_request.query.number("partition", 0, partition_count - 1)
+    return [
+        TopicPartition(topic.name, partition_id)
+        for partition_id in (range(partition_count) if selected_id is None else [selected_id])
+    ]
 
 
 async def _offsets_to_search(
-    visit: PageVisit, topic: TopicDescription
+    page_request: PageVisit, topic: TopicDescription
 ) -> tuple[RemainingOffsets, bool]:
     """Return the offset ranges to search, and whether an open transaction hides later records."""
-    whole = await fetch_partition_bounds(visit.admin, _selected_partitions(visit, topic))
-    bounds = await bounds_before_open_transactions(visit.admin, whole)
-    starts = {}
-    if visit.query["from"]:
-        place = visit.query.place("from")
-        starts = await resolve_position_to_offsets(
-            visit.admin, lambda: low_prefetch_consumer(visit.client), place, bounds
-        )
-    remaining = {
-        TopicPartition(*pair): range(clamp_offset(starts.get(pair, 0), log), log[1])
-        for pair, log in bounds.items()
-    }
-    return remaining, bounds != whole
-
-
-async def _read_requested_record(visit: PageVisit) -> ConsumerRecord:
-    query = visit.query
-    pair = TopicPartition(query["topic"], query.number("partition") or 0)
-    offset = query.number("offset") or 0
-    bounds = await fetch_partition_bounds(visit.admin, [pair])
-    (start, end), (_, stable) = (
-        bounds[pair],
-        (await bounds_before_open_transactions(visit.admin, bounds))[pair],
+    full_bounds = await fetch_partition_bounds(
+        page_request.admin, _selected_partitions(page_request, topic)
     )
-    async with asyncio.timeout(READ_TIMEOUT_S), visit.acquire_read_slot():
-        record = (
-            await record_at(visit.client, pair, range(offset, stable)) if offset >= start else None
+    bounds = await bounds_before_open_transactions(page_request.admin, full_bounds)
+    starts = {}
+    if page_request.query["from"]:
+        start_position = page_request.query.place("from")
+        starts = await resolve_position_to_offsets(
+            page_request.admin,
+            lambda: low_prefetch_consumer(page_request.client),
+            start_position,
+            bounds,
         )
-    if record is None and start <= offset < end and stable < end:
+    remaining_offsets = {
+        TopicPartition(*partition): range(
+            clamp_offset(starts.get(partition, 0), log_bounds), log_bounds[1]
+        )
+        for partition, log_bounds in bounds.items()
+    }
+    return remaining_offsets, bounds != full_bounds
+
+
+async def _read_requested_record(page_request: PageVisit) -> ConsumerRecord:
+    query = page_request.query
+    topic_partition = TopicPartition(query["topic"], query.number("partition") or 0)
+    offset = query.number("offset") or 0
+    bounds = await fetch_partition_bounds(page_request.admin, [topic_partition])
+    (start, end), (_, last_stable_offset) = (
+        bounds[topic_partition],
+        (await bounds_before_open_transactions(page_request.admin, bounds))[topic_partition],
+    )
+    async with asyncio.timeout(READ_TIMEOUT_S), page_request.acquire_read_slot():
+        record = (
+            await record_at(page_request.client, topic_partition, range(offset, last_stable_offset))
+            if offset >= start
+            else None
+        )
+    if record is None and start <= offset < end and last_stable_offset < end:
         raise ValueError(
-            f"an open transaction holds back the records of {pair.topic}/{pair.partition} from"
-            f" offset {stable} on"
+            f"an open transaction holds back the records of {topic_partition.topic}/{topic_partition.partition} from"
+            f" offset {last_stable_offset} on"
         )
     if record is None:
         raise ValueError(
-            f"{pair.topic}/{pair.partition} has no record at offset {offset}; its log begins at"
+            f"{topic_partition.topic}/{topic_partition.partition} has no record at offset {offset}; its log begins at"
             f" {start} and ends at {end}"
         )
     return record

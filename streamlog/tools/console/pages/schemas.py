@@ -36,78 +36,119 @@ class SubjectDetails:
     config: SubjectConfig | None = None
 
 
-async def show_subject_list(visit: PageVisit) -> Response:
+async def show_subject_list(page_request: PageVisit) -> Response:
     """List the subjects that the visitor may describe."""
-    listed, unavailable = await _list_subjects(visit.admin)
-    rows = await _subject_list_context(
-        visit, visit.filter_by_search(listed, lambda each: each.subject)
+    subject_versions, unavailable = await _list_subjects(page_request.admin)
+    list_context = await _subject_list_context(
+        page_request,
+        page_request.filter_by_search(
+            subject_versions, lambda subject_version: subject_version.subject
+        ),
     )
-    return visit.page("schemas.html", **rows, unavailable=unavailable)
+    return page_request.page("schemas.html", **list_context, unavailable=unavailable)
 
 
-async def show_topic_subjects(visit: PageVisit) -> Response:
+async def show_topic_subjects(page_request: PageVisit) -> Response:
     """Show the schema subjects that belong to a topic: TOPIC-key, TOPIC-value and TOPIC-RECORD."""
-    top = await topic_heading_context(visit)
-    listed, unavailable = await _list_subjects(visit.admin, f"{top['topic'].name}-")
-    own = [each for each in listed if _is_subject_of_topic(each.subject, top["topic"].name)]
-    rows = await _subject_list_context(visit, own)
-    more = await topic_size_and_rate(visit)
-    return visit.page("topic_schemas.html", **top, **more, **rows, unavailable=unavailable)
+    heading_context = await topic_heading_context(page_request)
+    subject_versions, unavailable = await _list_subjects(
+        page_request.admin, f"{heading_context['topic'].name}-"
+    )
+    topic_subjects = [
+        subject_version
+        for subject_version in subject_versions
+        if _is_subject_of_topic(subject_version.subject, heading_context["topic"].name)
+    ]
+    list_context = await _subject_list_context(page_request, topic_subjects)
+    usage_context = await topic_size_and_rate(page_request)
+    return page_request.page(
+        "topic_schemas.html",
+        **heading_context,
+        **usage_context,
+        **list_context,
+        unavailable=unavailable,
+    )
 
 
-async def redirect_to_schema_id(visit: PageVisit) -> Response:
+async def redirect_to_schema_id(page_request: PageVisit) -> Response:
     """Redirect to the page of a subject version that uses the schema with the URL's `id`.
 
     Subjects that belong to the URL's `topic` are preferred.
     """
-    schema_id = visit.query.number("id", 1, ID_AND_VERSION_MAX)
+    schema_id = page_request.query.number("id", 1, ID_AND_VERSION_MAX)
     if schema_id is None:
         raise ValueError("the address lacks the id of a schema")
-    uses = await visit.admin.list_schema_uses(schema_id, include_deleted=True)
-    use = min(
-        uses, key=lambda u: (not _is_subject_of_topic(u.subject, visit.query["topic"]), u.deleted)
+    uses = await page_request.admin.list_schema_uses(schema_id, include_deleted=True)
+    best_use = min(
+        uses,
+        key=lambda schema_use: (
+            not _is_subject_of_topic(schema_use.subject, page_request.query["topic"]),
+            schema_use.deleted,
+        ),
     )
-    return RedirectResponse(visit.url("/subject", subject=use.subject, version=use.version), 303)
+    return RedirectResponse(
+        page_request.url("/subject", subject=best_use.subject, version=best_use.version), 303
+    )
 
 
-async def show_subject(visit: PageVisit) -> Response:
+async def show_subject(page_request: PageVisit) -> Response:
     """Show a subject's versions, and the schema of the query's `version` or the latest one."""
-    top = await _subject_heading_context(visit)
-    number = visit.query.number("version", 1, ID_AND_VERSION_MAX) or top["latest"].version
-    shown = None
+    heading_context = await _subject_heading_context(page_request)
+    version_number = (
+        page_request.query.number("version", 1, ID_AND_VERSION_MAX)
+        or heading_context["latest"].version
+    )
+    registered_schema = None
     refusal = None
     lines = []
-    async with visit.acquire_read_slot():
+    async with page_request.acquire_read_slot():
         try:
-            shown = await _fetch_version(visit, number)
-            lines = await asyncio.to_thread(schema_text.schema_lines, shown.schema)
+            registered_schema = await _fetch_version(page_request, version_number)
+            lines = await asyncio.to_thread(schema_text.schema_lines, registered_schema.schema)
         except PermissionDenied as error:
             refusal = error
         return await _render_in_thread(
-            visit,
+            page_request,
             "subject_schema.html",
-            **top,
-            number=number,
-            shown=shown,
+            **heading_context,
+            number=version_number,
+            shown=registered_schema,
             refusal=refusal,
             lines=lines,
-            paged=visit.paged(top["versions"][::-1]),
+            paged=page_request.paged(heading_context["versions"][::-1]),
         )
 
 
-async def compare_versions(visit: PageVisit) -> Response:
-    """Show what changed from the version `old` to `new`. The default is the latest change."""
-    top = await _subject_heading_context(visit)
-    new = visit.query.number("new", 1, ID_AND_VERSION_MAX) or top["latest"].version
-    earlier = [each.version for each in top["versions"] if each.version < new]
-    old = visit.query.number("old", 1, ID_AND_VERSION_MAX) or max(earlier, default=new)
-    async with visit.acquire_read_slot():
-        schemas = [(await _fetch_version(visit, number)).schema for number in (old, new)]
+async def compare_versions(page_request: PageVisit) -> Response:
+    """Show what changed from `old_version` to `new_version`. The default is the latest change."""
+    heading_context = await _subject_heading_context(page_request)
+    new_version = (
+        page_request.query.number("new", 1, ID_AND_VERSION_MAX) or heading_context["latest"].version
+    )
+    earlier_versions = [
+        subject_version.version
+        for subject_version in heading_context["versions"]
+        if subject_version.version < new_version
+    ]
+    old_version = page_request.query.number("old", 1, ID_AND_VERSION_MAX) or max(
+        earlier_versions, default=new_version
+    )
+    async with page_request.acquire_read_slot():
+        schemas = [
+            (await _fetch_version(page_request, number)).schema
+            for number in (old_version, new_version)
+        ]
         lines = await asyncio.to_thread(
             lambda: schema_text.diff_lines(*map(schema_text.lines_with_references, schemas))
         )
         return await _render_in_thread(
-            visit, "subject_changes.html", **top, old=old, new=new, schemas=schemas, lines=lines
+            page_request,
+            "subject_changes.html",
+            **heading_context,
+            old=old_version,
+            new=new_version,
+            schemas=schemas,
+            lines=lines,
         )
 
 
@@ -129,43 +170,52 @@ def _is_subject_of_topic(subject: str, topic: str) -> bool:
 
 
 async def _subject_list_context(
-    visit: PageVisit, listed: Sequence[SubjectVersion]
+    page_request: PageVisit, subject_versions: Sequence[SubjectVersion]
 ) -> dict[str, Any]:
-    subjects = visit.paged(listed)
+    subjects = page_request.paged(subject_versions)
 
     async def describe_all() -> dict[str, SubjectDetails]:
-        pending = iter(subjects.rows)
-        found = {each.subject: SubjectDetails() for each in subjects.rows}
+        pending_subjects = iter(subjects.rows)
+        details_by_subject = {row.subject: SubjectDetails() for row in subjects.rows}
 
         async def describe() -> None:
-            for each in pending:
+            for row in pending_subjects:
                 with suppress(ClientError):  # Listing needs DESCRIBE, but the format needs READ.
-                    found[each.subject].config = await visit.admin.get_subject_config(each.subject)
-                    latest = await visit.admin.get_subject_version(each.subject, each.version)
-                    found[each.subject].format = FORMATS[latest.schema.schema_type]
+                    details_by_subject[
+                        row.subject
+                    ].config = await page_request.admin.get_subject_config(row.subject)
+                    latest_schema = await page_request.admin.get_subject_version(
+                        row.subject, row.version
+                    )
+                    details_by_subject[row.subject].format = FORMATS[
+                        latest_schema.schema.schema_type
+                    ]
 
         await asyncio.gather(*(describe() for _ in range(DESCRIBED_AT_ONCE)))
-        return found
+        return details_by_subject
 
-    details = await visit.survey(("subjects", *subjects.rows), describe_all)
+    details = await page_request.survey(("subjects", *subjects.rows), describe_all)
     return {"subjects": subjects, "details": details.value or {}}
 
 
-async def _subject_heading_context(visit: PageVisit) -> dict[str, Any]:
+async def _subject_heading_context(page_request: PageVisit) -> dict[str, Any]:
     """Return the template variables for the header of a subject's pages. Raises SchemaUnknown."""
-    name = visit.query["subject"]
-    versions = await visit.admin.list_subject_versions(name, include_deleted=True)
+    name = page_request.query["subject"]
+    versions = await page_request.admin.list_subject_versions(name, include_deleted=True)
     return {
         "subject": name,
         "versions": versions,
-        "latest": max(versions, key=lambda each: (not each.deleted, each.version)),
-        "config": await visit.admin.get_subject_config(name),
+        "latest": max(
+            versions,
+            key=lambda subject_version: (not subject_version.deleted, subject_version.version),
+        ),
+        "config": await page_request.admin.get_subject_config(name),
     }
 
 
-async def _fetch_version(visit: PageVisit, number: int) -> RegisteredSchema:
-    name = visit.query["subject"]
-    return await visit.admin.get_subject_version(name, number, include_deleted=True)
+async def _fetch_version(page_request: PageVisit, version_number: int) -> RegisteredSchema:
+    name = page_request.query["subject"]
+    return await page_request.admin.get_subject_version(name, version_number, include_deleted=True)
 
 
 async def _render_in_thread(visit: PageVisit, template: str, **values: object) -> Response:

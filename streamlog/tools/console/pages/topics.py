@@ -33,26 +33,42 @@ PARTITIONS_MAX: Final = 10_000
 REPLICAS_MAX: Final = 7
 
 
-async def show_topic_list(visit: PageVisit) -> Response:
+async def show_topic_list(page_request: PageVisit) -> Response:
     """List the topics. Internal topics are omitted unless the query asks for them."""
-    listed = await visit.admin.list_topics()
-    listed = [each for each in listed if visit.query["internal"] or not is_internal(each.name)]
-    topics = visit.filter_by_search(listed, lambda topic: topic.name)
+    listed_topics = await page_request.admin.list_topics()
+    listed_topics = [
+        topic
+        for topic in listed_topics
+        if page_request.query["internal"] or not is_internal(topic.name)
+    ]
+    topics = page_request.filter_by_search(listed_topics, lambda topic: topic.name)
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), query_storage_totals(visit)
+        page_request.survey("rates", page_request.admin.topic_rates),
+        query_storage_totals(page_request),
     )
-    stored = storage.value.topics if storage.value else {}
-    moving = {} if rates.value is None else defaultdict(TopicRates, rates.value)
-    if visit.query["sort"] == "size":
-        topics.sort(key=lambda t: -stored[t.name].size_bytes if t.name in stored else 0)
-    elif visit.query["sort"] == "rate" and moving:
-        topics.sort(key=lambda t: -moving[t.name].records_in)
-    return visit.page("topics.html", topics=visit.paged(topics), stored=stored, rates=moving)
+    storage_by_topic = storage.value.topics if storage.value else {}
+    rates_by_topic = {} if rates.value is None else defaultdict(TopicRates, rates.value)
+    if page_request.query["sort"] == "size":
+        topics.sort(
+            key=lambda topic: (
+                -storage_by_topic[topic.name].size_bytes if topic.name in storage_by_topic else 0
+            )
+        )
+    elif page_request.query["sort"] == "rate" and rates_by_topic:
+        topics.sort(key=lambda topic: -rates_by_topic[topic.name].records_in)
+    return page_request.page(
+        "topics.html",
+        topics=page_request.paged(topics),
+        stored=storage_by_topic,
+        rates=rates_by_topic,
+    )
 
 
-async def show_create_form(visit: PageVisit) -> Response:
+async def show_create_form(page_request: PageVisit) -> Response:
     """Show the form that creates a topic."""
-    return visit.page("topic_new.html", retention=format_quantity(TopicConfig().retention_ms, "ms"))
+    return page_request.page(
+        "topic_new.html", retention=format_quantity(TopicConfig().retention_ms, "ms")
+    )
 
 
 async def create_topic(visit: PageVisit) -> Response:
@@ -70,23 +86,25 @@ async def create_topic(visit: PageVisit) -> Response:
     )
 
 
-async def topic_heading_context(visit: PageVisit) -> dict[str, Any]:
+async def topic_heading_context(page_request: PageVisit) -> dict[str, Any]:
     """Return the template variables for the header of a topic's pages. Raises TopicUnknown."""
-    topic = await visit.admin.describe_topic(visit.query["topic"])
+    topic = await page_request.admin.describe_topic(page_request.query["topic"])
     config = {
-        each.key: format_for_display(TOPIC_SETTINGS, each.key, each.value) for each in topic.config
+        setting.key: format_for_display(TOPIC_SETTINGS, setting.key, setting.value)
+        for setting in topic.config
     }
     return {"topic": topic, "config": config, "is_internal": is_internal(topic.name)}
 
 
-async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
+async def topic_size_and_rate(page_request: PageVisit) -> dict[str, Any]:
     """Return the template variables with the topic's size and throughput, for its pages' header.
 
     Call this last, so that the page's other requests do not wait behind these cluster-wide queries.
     """
-    name = visit.query["topic"]
+    name = page_request.query["topic"]
     rates, storage = await asyncio.gather(
-        visit.survey("rates", visit.admin.topic_rates), query_storage_totals(visit)
+        page_request.survey("rates", page_request.admin.topic_rates),
+        query_storage_totals(page_request),
     )
     return {
         "rate": None if rates.value is None else rates.value.get(name, TopicRates()),
@@ -94,93 +112,119 @@ async def topic_size_and_rate(visit: PageVisit) -> dict[str, Any]:
     }
 
 
-async def show_partitions(visit: PageVisit) -> Response:
+async def show_partitions(page_request: PageVisit) -> Response:
     """Show the topic's traffic, and the replicas of each partition with their compaction status."""
-    top = await topic_heading_context(visit)
-    name = top["topic"].name
-    admin = visit.admin
-    shown = visit.paged(top["topic"].partitions)
-    pairs = [(name, each.partition) for each in shown.rows if each.leader_node_id]
+    heading_context = await topic_heading_context(page_request)
+    name = heading_context["topic"].name
+    admin = page_request.admin
+    partition_page = page_request.paged(heading_context["topic"].partitions)
+    partitions_with_leader = [
+        (name, partition.partition) for partition in partition_page.rows if partition.leader_node_id
+    ]
 
     async def by_place() -> dict[tuple[int, int], ReplicaDescription]:
-        return {(r.partition, r.node_id): r for r in await admin.describe_replicas(name)}
+        return {
+            (replica.partition, replica.node_id): replica
+            for replica in await admin.describe_replicas(name)
+        }
 
-    bounds, replicas, traffic, more = await asyncio.gather(
-        visit.survey(("bounds", *pairs), lambda: fetch_partition_bounds(admin, pairs)),
-        visit.survey(("replicas", name), by_place),
-        visit.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
-        topic_size_and_rate(visit),
+    bounds, replicas, traffic, usage_context = await asyncio.gather(
+        page_request.survey(
+            ("bounds", *partitions_with_leader),
+            lambda: fetch_partition_bounds(admin, partitions_with_leader),
+        ),
+        page_request.survey(("replicas", name), by_place),
+        page_request.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
+        topic_size_and_rate(page_request),
     )
-    stored = replicas.value or {}
-    listed = [stored.get((p.partition, node)) for p in shown.rows for node in p.replica_node_ids]
-    peers = group_by_partition(stored.values())
-    holders = []
-    if is_postponed_by_queue(stored.values()):
-        holders = queues_holding_retention(
-            name, (await visit.survey("queues", admin.list_queues)).value or ()
+    replicas_by_key = replicas.value or {}
+    page_replicas = [
+        replicas_by_key.get((partition.partition, node_id))
+        for partition in partition_page.rows
+        for node_id in partition.replica_node_ids
+    ]
+    replicas_by_partition = group_by_partition(replicas_by_key.values())
+    holding_queues = []
+    if is_postponed_by_queue(replicas_by_key.values()):
+        holding_queues = queues_holding_retention(
+            name, (await page_request.survey("queues", admin.list_queues)).value or ()
         )
-    return visit.page(
+    return page_request.page(
         "topic_partitions.html",
-        **top | more,
-        partitions=shown,
+        **heading_context | usage_context,
+        partitions=partition_page,
         bounds=bounds.value or {},
-        replicas=stored,
+        replicas=replicas_by_key,
         cleaned=[
-            (r, cleaning_state(r, peers[name, r.partition]), cleaning_remarks(r.cleaning, holders))
-            for r in listed
-            if r and r.cleaning
+            (
+                replica,
+                cleaning_state(replica, replicas_by_partition[name, replica.partition]),
+                cleaning_remarks(replica.cleaning, holding_queues),
+            )
+            for replica in page_replicas
+            if replica and replica.cleaning
         ],
-        tiered=[r for r in listed if r and r.tier],
+        tiered=[replica for replica in page_replicas if replica and replica.tier],
         traffic=traffic,
         charts=traffic_charts(traffic.value or []),
     )
 
 
-async def show_groups_and_queues(visit: PageVisit) -> Response:
+async def show_groups_and_queues(page_request: PageVisit) -> Response:
     """Show the consumer groups and the queues that read the topic."""
-    top = await topic_heading_context(visit)
-    lags, queues, more = await asyncio.gather(
-        query_group_lags(visit),
-        visit.survey("queues", visit.admin.list_queues),
-        topic_size_and_rate(visit),
+    heading_context = await topic_heading_context(page_request)
+    lags, queues, usage_context = await asyncio.gather(
+        query_group_lags(page_request),
+        page_request.survey("queues", page_request.admin.list_queues),
+        topic_size_and_rate(page_request),
     )
-    name = top["topic"].name
-    reading = [each for each in queues.value or () if name in [b.topic for b in each.bindings]]
-    found = [lag for lag in (lags.value or {}).values() if name in lag.topics]
-    groups = visit.paged(sorted(found, key=lag_sort_key))
-    return visit.page(
+    name = heading_context["topic"].name
+    bound_queues = [
+        queue
+        for queue in queues.value or ()
+        if name in [binding.topic for binding in queue.bindings]
+    ]
+    group_lags = [lag for lag in (lags.value or {}).values() if name in lag.topics]
+    groups = page_request.paged(sorted(group_lags, key=lag_sort_key))
+    return page_request.page(
         "topic_groups.html",
-        queues=reading[:PAGE_ROWS],
-        queue_count=len(reading),
-        **top | more,
+        queues=bound_queues[:PAGE_ROWS],
+        queue_count=len(bound_queues),
+        **heading_context | usage_context,
         lags=lags,
         groups=groups,
     )
 
 
-async def show_settings(visit: PageVisit) -> Response:
+async def show_settings(page_request: PageVisit) -> Response:
     """Show all settings of the topic, with their descriptions."""
-    top = await topic_heading_context(visit) | await topic_size_and_rate(visit)
-    return visit.page("topic_settings.html", **top)
+    heading_context = await topic_heading_context(page_request) | await topic_size_and_rate(
+        page_request
+    )
+    return page_request.page("topic_settings.html", **heading_context)
 
 
-async def alter_settings(visit: PageVisit) -> Response:
+async def alter_settings(page_request: PageVisit) -> Response:
     """Save the topic settings that the visitor edited in the form.
 
     Unedited settings are not sent, because someone else may have changed them meanwhile.
     """
-    form = visit.form
-    name = visit.query["topic"]
+    form = page_request.form
+    name = page_request.query["topic"]
     keys = [field.removeprefix("was:") for field in form if field.startswith("was:")]
-    changed = {key: form[key].strip() for key in keys if form[key].strip() != form[f"was:{key}"]}
-    if changed:
-        await visit.admin.alter_topic(
+    changed_settings = {
+        key: form[key].strip() for key in keys if form[key].strip() != form[f"was:{key}"]
+    }
+    if changed_settings:
+        await page_request.admin.alter_topic(
             name,
-            config={key: text for key, text in changed.items() if text},
-            unset=[key for key, text in changed.items() if not text],
+            config={key: text for key, text in changed_settings.items() if text},
+            unset=[key for key, text in changed_settings.items() if not text],
         )
-    notice = f"Saved: {', '.join(changed)}." if changed else "Nothing was changed."
-    return visit.redirect_with_message(notice, visit.path, topic=name)
+    notice = (
+        f"Saved: {', '.join(changed_settings)}." if changed_settings else "Nothing was changed."
+    )
+    return page_request.redirect_with_message(notice, page_request.path, topic=name)
 
 
 async def add_partitions(visit: PageVisit) -> Response:

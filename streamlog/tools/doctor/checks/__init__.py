@@ -198,15 +198,15 @@ CHECKS: Final = (
 # fmt: on
 
 
-def run_checks(facts: ClusterFacts) -> list[Finding]:
+def run_checks(cluster_facts: ClusterFacts) -> list[Finding]:
     """Run all checks on the facts, and return the findings in the order of CHECKS."""
     findings = []
     for check in CHECKS:
-        symptoms = list(check.find(facts))
+        symptoms = list(check.find(cluster_facts))
         if len(symptoms) > FINDINGS_PER_CHECK_MAX + 1:
-            more = f"and {len(symptoms) - FINDINGS_PER_CHECK_MAX} more of this kind"
+            overflow_text = f"and {len(symptoms) - FINDINGS_PER_CHECK_MAX} more of this kind"
             remedy = "Fix the problems above, and run the doctor again."
-            symptoms[FINDINGS_PER_CHECK_MAX:] = [Symptom(more, remedy)]
+            symptoms[FINDINGS_PER_CHECK_MAX:] = [Symptom(overflow_text, remedy)]
         findings += [
             Finding(check.severity, check.name, problem, check.impact, remedy, command)
             for problem, remedy, command in symptoms

@@ -42,24 +42,33 @@ _DEFAULT_FAILURE_ADVICE: Final = "Check the node's disk, and search its log for 
 
 
 def _replicas_in_state(
-    facts: ClusterFacts, state: ReplicaCleaningState
+    cluster_facts: ClusterFacts, state: ReplicaCleaningState
 ) -> list[tuple[ReplicaDescription, ReplicaCleaning]]:
     """Return the replicas whose log cleaning is in this state, the longest overdue first."""
-    found = [(r, r.cleaning) for r in facts.replicas if r.cleaning and cleaning_state(r) is state]
-    return sorted(found, key=lambda each: -max(each[1].due_ms, each[1].postponed_ms))
+    matching_replicas = [
+        (replica, replica.cleaning)
+        for replica in cluster_facts.replicas
+        if replica.cleaning and cleaning_state(replica) is state
+    ]
+    return sorted(
+        matching_replicas,
+        key=lambda replica_and_status: (
+            -max(replica_and_status[1].due_ms, replica_and_status[1].postponed_ms)
+        ),
+    )
 
 
 def _partition_name(replica: ReplicaDescription) -> str:
     return f"{replica.topic}/{replica.partition}"
 
 
-def _cleaning_advice(node_id: int, cleaning: ReplicaCleaning) -> str:
-    if cleaning.failure:
-        advice = _ADVICE_BY_FAILURE.get(cleaning.failure_reason, _DEFAULT_FAILURE_ADVICE)
+def _cleaning_advice(node_id: int, cleaning_status: ReplicaCleaning) -> str:
+    if cleaning_status.failure:
+        advice = _ADVICE_BY_FAILURE.get(cleaning_status.failure_reason, _DEFAULT_FAILURE_ADVICE)
         return f"{advice} The cleaner tries again by itself."
-    if cleaning.waits_for_transaction:
-        return f"End the open transaction of {cleaning.waits_for_transaction}, which the pass waits for."
-    if cleaning.partial_passes:
+    if cleaning_status.waits_for_transaction:
+        return f"End the open transaction of {cleaning_status.waits_for_transaction}, which the pass waits for."
+    if cleaning_status.partial_passes:
         return (
             f"Raise cleaner.memory.bytes on node {node_id}, and send it SIGHUP. The keys do not fit"
             " into the cleaner's memory, so it reads the partition several times."
@@ -70,14 +79,18 @@ def _cleaning_advice(node_id: int, cleaning: ReplicaCleaning) -> str:
     )
 
 
-def compaction_blocks_readers(facts: ClusterFacts) -> Iterator[Symptom]:
+def compaction_blocks_readers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the leaders that refuse reads of older records because their compaction is too far behind."""
-    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.BLOCKS_READERS):
-        failure = f", and its cleaner fails: {cleaning.failure}" if cleaning.failure else ""
-        remedy = _cleaning_advice(replica.node_id, cleaning)
+    for replica, cleaning_status in _replicas_in_state(
+        cluster_facts, ReplicaCleaningState.BLOCKS_READERS
+    ):
+        failure = (
+            f", and its cleaner fails: {cleaning_status.failure}" if cleaning_status.failure else ""
+        )
+        remedy = _cleaning_advice(replica.node_id, cleaning_status)
         if any(
-            each.cleaning and not each.cleaning.refuses_readers
-            for each in facts.partitions[replica.topic, replica.partition]
+            peer_replica.cleaning and not peer_replica.cleaning.refuses_readers
+            for peer_replica in cluster_facts.partitions[replica.topic, replica.partition]
         ):
             remedy += (
                 " Until the node has caught up, let other nodes lead"
@@ -91,58 +104,60 @@ def compaction_blocks_readers(facts: ClusterFacts) -> Iterator[Symptom]:
         )
 
 
-def cleaner_failing(facts: ClusterFacts) -> Iterator[Symptom]:
+def cleaner_failing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the replicas whose last cleaning pass failed."""
-    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.FAILING):
+    for replica, cleaning_status in _replicas_in_state(cluster_facts, ReplicaCleaningState.FAILING):
         yield Symptom(
-            f"node {replica.node_id} cannot clean {_partition_name(replica)}: {cleaning.failure}",
-            _cleaning_advice(replica.node_id, cleaning),
+            f"node {replica.node_id} cannot clean {_partition_name(replica)}: {cleaning_status.failure}",
+            _cleaning_advice(replica.node_id, cleaning_status),
             command("topic describe", replica.topic),
         )
 
 
-def cleaner_behind(facts: ClusterFacts) -> Iterator[Symptom]:
+def cleaner_behind(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the replicas whose cleaning pass is long overdue."""
-    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.BEHIND):
+    for replica, cleaning_status in _replicas_in_state(cluster_facts, ReplicaCleaningState.BEHIND):
         yield Symptom(
             f"the cleaning of {_partition_name(replica)} on node {replica.node_id} has been due for"
-            f" {format_duration(cleaning.due_ms)}, with {format_size(cleaning.uncleaned_bytes)} uncleaned"
+            f" {format_duration(cleaning_status.due_ms)}, with {format_size(cleaning_status.uncleaned_bytes)} uncleaned"
             + (
                 ", and the replica refuses readers of older records"
-                if cleaning.refuses_readers
+                if cleaning_status.refuses_readers
                 else ""
             ),
-            _cleaning_advice(replica.node_id, cleaning),
+            _cleaning_advice(replica.node_id, cleaning_status),
             command("topic describe", replica.topic),
         )
 
 
-def compaction_postponed(facts: ClusterFacts) -> Iterator[Symptom]:
+def compaction_postponed(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the partitions whose leader has long had to postpone starting a compaction."""
-    for replica, cleaning in _replicas_in_state(facts, ReplicaCleaningState.POSTPONED):
-        holders = (
-            queues_holding_retention(replica.topic, facts.queues)
+    for replica, cleaning_status in _replicas_in_state(
+        cluster_facts, ReplicaCleaningState.POSTPONED
+    ):
+        holding_queues = (
+            queues_holding_retention(replica.topic, cluster_facts.queues)
             if is_postponed_by_queue([replica])
             else []
         )
         yield Symptom(
             f"node {replica.node_id} has ordered no cleaning of {_partition_name(replica)} for"
-            f" {format_duration(cleaning.postponed_ms)}, because {postponement_reason(cleaning, holders)}",
-            _postponement_advice(cleaning),
-            command("queue describe", holders[0]) if holders else "",
+            f" {format_duration(cleaning_status.postponed_ms)}, because {postponement_reason(cleaning_status, holding_queues)}",
+            _postponement_advice(cleaning_status),
+            command("queue describe", holding_queues[0]) if holding_queues else "",
         )
 
 
-def _postponement_advice(cleaning: ReplicaCleaning) -> str:
-    if cleaning.postponed_by == "queue":
+def _postponement_advice(cleaning_status: ReplicaCleaning) -> str:
+    if cleaning_status.postponed_by == "queue":
         return (
             "Start more workers for that queue, or unset its hold.retention if it may skip values"
             " that were overwritten."
         )
-    if cleaning.postponed_by == "tier":
+    if cleaning_status.postponed_by == "tier":
         return (
             "Trim those records, let retention delete them, or set cleanup.policy back to delete."
         )
-    if cleaning.postponed_by == "clock":
+    if cleaning_status.postponed_by == "clock":
         return "Enable NTP on all machines, and start the nodes that are down."
     return "Start the nodes that are down, and check the network between the nodes."

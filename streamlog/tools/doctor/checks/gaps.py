@@ -16,9 +16,9 @@ from streamlog.tools.doctor.facts import (
 from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 
-def cluster_unreachable(facts: ClusterFacts) -> Iterator[Symptom]:
+def cluster_unreachable(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that no node answered the request to describe the cluster."""
-    for gap in facts.gaps:
+    for gap in cluster_facts.gaps:
         if (gap.subject, gap.cause) == (CLUSTER_SUBJECT, RequestFailureCause.FAILURE):
             yield Symptom(
                 f"no node answers ({gap.detail})",
@@ -29,54 +29,75 @@ def cluster_unreachable(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def login_refused(facts: ClusterFacts) -> Iterator[Symptom]:
+def login_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the credentials are missing, wrong, expired or revoked."""
-    if refused := [gap for gap in facts.gaps if gap.cause is RequestFailureCause.LOGIN]:
+    if login_failures := [
+        gap for gap in cluster_facts.gaps if gap.cause is RequestFailureCause.LOGIN
+    ]:
         yield Symptom(
-            f"the cluster requires a valid login ({refused[0].detail})",
+            f"the cluster requires a valid login ({login_failures[0].detail})",
             "Pass --user and --password-file, or --token-file, or use a profile that sets them.",
         )
 
 
-def not_permitted(facts: ClusterFacts) -> Iterator[Symptom]:
+def not_permitted(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the parts of the cluster that were not checked because the user may not see them."""
-    denied = [gap for gap in facts.gaps if gap.cause is RequestFailureCause.RIGHTS]
-    if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS_SUBJECT)]:
-        user = facts.principal.removeprefix(USER_PREFIX)
-        more = {"exchange": "*"} if any(gap.subject == EXCHANGES_SUBJECT for gap in denied) else {}
+    denied_requests = [gap for gap in cluster_facts.gaps if gap.cause is RequestFailureCause.RIGHTS]
+    if denied_describes := [
+        gap for gap in denied_requests if not gap.subject.startswith(DEAD_LETTERS_SUBJECT)
+    ]:
+        user = cluster_facts.principal.removeprefix(USER_PREFIX)
+        exchange_option = (
+            {"exchange": "*"}
+            if any(gap.subject == EXCHANGES_SUBJECT for gap in denied_requests)
+            else {}
+        )
         yield Symptom(
-            _not_permitted_text(undescribed),
+            _not_permitted_text(denied_describes),
             "An administrator can let this user describe the cluster, all topics and all groups."
             " An ACL that denies this must be removed, because it overrides one that allows it.",
-            command("acl allow --cluster", user, operation="describe", topic="*", group="*", **more)
+            command(
+                "acl allow --cluster",
+                user,
+                operation="describe",
+                topic="*",
+                group="*",
+                **exchange_option,
+            )
             if user
             else "",
         )
-    if unread := [gap for gap in denied if gap.subject.startswith(DEAD_LETTERS_SUBJECT)]:
+    if denied_reads := [
+        gap for gap in denied_requests if gap.subject.startswith(DEAD_LETTERS_SUBJECT)
+    ]:
         yield Symptom(
-            _not_permitted_text(unread),
+            _not_permitted_text(denied_reads),
             "Dead letters are counted by reading them. An administrator can let this user read the"
             " dead-letter topic.",
         )
 
 
-def _not_permitted_text(denied: list[FailedSurveyRequest]) -> str:
-    subjects = join_first_names(gap.subject for gap in denied)
-    return f"not checked for lack of permissions: {subjects} ({denied[0].detail})"
+def _not_permitted_text(denied_requests: list[FailedSurveyRequest]) -> str:
+    subjects = join_first_names(gap.subject for gap in denied_requests)
+    return f"not checked for lack of permissions: {subjects} ({denied_requests[0].detail})"
 
 
-def not_checked(facts: ClusterFacts) -> Iterator[Symptom]:
+def not_checked(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the doctor's failed requests, except those to nodes that `node_silent` reports."""
-    silent = {node.address for node in facts.nodes if facts.health.get(node.node_id) is None}
-    if failed := [
+    unresponsive_addresses = {
+        node.address
+        for node in cluster_facts.nodes
+        if cluster_facts.health.get(node.node_id) is None
+    }
+    if failed_requests := [
         gap
-        for gap in facts.gaps
+        for gap in cluster_facts.gaps
         if gap.cause is RequestFailureCause.FAILURE
         and gap.subject != CLUSTER_SUBJECT
-        and gap.subject.split()[-1] not in silent
+        and gap.subject.split()[-1] not in unresponsive_addresses
     ]:
-        subjects = join_first_names(dict.fromkeys(gap.subject for gap in failed))
+        subjects = join_first_names(dict.fromkeys(gap.subject for gap in failed_requests))
         yield Symptom(
-            f"not checked: {subjects} ({failed[0].detail})",
+            f"not checked: {subjects} ({failed_requests[0].detail})",
             "Fix any other problems in this report, and run the doctor again.",
         )

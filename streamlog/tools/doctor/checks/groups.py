@@ -32,13 +32,13 @@ RETENTION_HEADROOM_FACTOR: Final = 4
 """The retention that the doctor proposes is this multiple of the unread amount."""
 
 
-def _groups_by_lag(facts: ClusterFacts) -> list[GroupDescription]:
-    return sorted(facts.groups, key=lambda group: -(group.lag_seconds or 0))
+def _groups_by_lag(cluster_facts: ClusterFacts) -> list[GroupDescription]:
+    return sorted(cluster_facts.groups, key=lambda group: -(group.lag_seconds or 0))
 
 
 def _lagging_partitions(group: GroupDescription) -> list[GroupPartitionLag]:
-    behind = (each for each in group.partitions if each.lag_records)
-    return sorted(behind, key=lambda each: -_lag_ms(each))
+    lagging_partitions = (partition for partition in group.partitions if partition.lag_records)
+    return sorted(lagging_partitions, key=lambda partition: -_lag_ms(partition))
 
 
 def _lag_ms(partition: GroupPartitionLag) -> float:
@@ -49,65 +49,75 @@ def _partition_name(partition: GroupPartitionLag) -> str:
     return f"{partition.topic}/{partition.partition}"
 
 
-def group_missed_records(facts: ClusterFacts) -> Iterator[Symptom]:
+def group_missed_records(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the groups that have a committed offset below the start of its log."""
-    for group in _groups_by_lag(facts):
-        missed = {
-            each: each.start_offset - each.committed.offset
-            for each in _lagging_partitions(group)
-            if each.committed and each.start_offset and each.committed.offset < each.start_offset
+    for group in _groups_by_lag(cluster_facts):
+        missed_by_partition = {
+            partition: partition.start_offset - partition.committed.offset
+            for partition in _lagging_partitions(group)
+            if partition.committed
+            and partition.start_offset
+            and partition.committed.offset < partition.start_offset
         }
-        if missed:
-            topic = next(iter(missed)).topic
-            numbers = sorted(each.partition for each in missed if each.topic == topic)
-            topics = {each.topic for each in missed}
-            is_exact = has_exact_record_counts(
-                each for each in facts.replicas if each.topic in topics
+        if missed_by_partition:
+            topic = next(iter(missed_by_partition)).topic
+            partition_ids = sorted(
+                partition.partition for partition in missed_by_partition if partition.topic == topic
             )
-            count = format_record_count(sum(missed.values()), not is_exact)
+            topics = {partition.topic for partition in missed_by_partition}
+            is_exact = has_exact_record_counts(
+                replica for replica in cluster_facts.replicas if replica.topic in topics
+            )
+            count_text = format_record_count(sum(missed_by_partition.values()), not is_exact)
             yield Symptom(
-                f"group {group.name} missed {count}, deleted"
-                f" from {join_first_names(map(_partition_name, missed))} before it read them",
+                f"group {group.name} missed {count_text}, deleted"
+                f" from {join_first_names(map(_partition_name, missed_by_partition))} before it read them",
                 "Increase the topic's retention, or consume faster. To continue with the oldest"
                 " remaining records, reset the group. The command shows a preview. Add --yes to apply it.",
                 command(
                     "group reset",
                     group.name,
-                    topic=f"{topic}:{','.join(map(str, numbers))}",
+                    topic=f"{topic}:{','.join(map(str, partition_ids))}",
                     to="earliest",
                 ),
             )
 
 
-def group_near_retention(facts: ClusterFacts) -> Iterator[Symptom]:
+def group_near_retention(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the groups that are behind by more than half of the retention time or size."""
     configs = {
-        name: TopicConfig.from_stored({e.key: e.value for e in topic.config if e.overridden})
-        for name, topic in facts.described.items()
+        name: TopicConfig.from_stored(
+            {
+                config_entry.key: config_entry.value
+                for config_entry in topic.config
+                if config_entry.overridden
+            }
+        )
+        for name, topic in cluster_facts.described.items()
     }
-    for group in _groups_by_lag(facts):
-        for each in _lagging_partitions(group):
-            if each.topic in configs and (
-                near := _retention_risk(facts, each, configs[each.topic])
+    for group in _groups_by_lag(cluster_facts):
+        for partition in _lagging_partitions(group):
+            if partition.topic in configs and (
+                risk := _retention_risk(cluster_facts, partition, configs[partition.topic])
             ):
-                behind, kept, setting = near
-                awaited = [each.topic] if each.held_by_transaction else []
+                lag_text, retention_text, setting = risk
+                blocked_topics = [partition.topic] if partition.held_by_transaction else []
                 yield Symptom(
-                    f"group {group.name} is {behind} behind in {_partition_name(each)}, which keeps {kept}",
+                    f"group {group.name} is {lag_text} behind in {_partition_name(partition)}, which keeps {retention_text}",
                     lagging_reader_advice(
-                        facts,
-                        awaited,
+                        cluster_facts,
+                        blocked_topics,
                         "Start more consumers, or faster ones.",
                     )
                     + " Until the consumers have caught up, increase the"
                     " topic's retention if the disks have room.",
-                    command("topic alter", each.topic, set=setting),
+                    command("topic alter", partition.topic, set=setting),
                 )
                 break
 
 
 def _retention_risk(
-    facts: ClusterFacts, partition: GroupPartitionLag, config: TopicConfig
+    cluster_facts: ClusterFacts, partition: GroupPartitionLag, config: TopicConfig
 ) -> tuple[str, str, str] | None:
     """Return texts for a warning if a group's lag is close to the topic's retention, or else None.
 
@@ -116,14 +126,14 @@ def _retention_risk(
     lag_ms = _lag_ms(partition)
     if 0 < RETENTION_SHARE_MAX * config.effective_retention_ms < lag_ms:
         days = math.ceil(RETENTION_HEADROOM_FACTOR * lag_ms / DAY_MS)
-        enough = f"{days}d" if days < 10 * 365 else "unlimited"
+        suggested_retention = f"{days}d" if days < 10 * 365 else "unlimited"
         return (
             format_duration(lag_ms),
             format_duration(config.effective_retention_ms),
-            f"retention.ms={enough}",
+            f"retention.ms={suggested_retention}",
         )
-    replicas = facts.partitions.get((partition.topic, partition.partition), ())
-    lag_bytes = max((_unread_bytes(partition, each) for each in replicas), default=0)
+    replicas = cluster_facts.partitions.get((partition.topic, partition.partition), ())
+    lag_bytes = max((_unread_bytes(partition, replica) for replica in replicas), default=0)
     if 0 < RETENTION_SHARE_MAX * config.effective_retention_bytes < lag_bytes:
         setting = f"retention.bytes={RETENTION_HEADROOM_FACTOR * lag_bytes}"
         return (
@@ -141,28 +151,37 @@ def _unread_bytes(partition: GroupPartitionLag, replica: ReplicaDescription) -> 
     """
     start = partition.start_offset or 0
     end = partition.end_offset or 0
-    parts = [(start, end, replica.size_bytes + (replica.tier.remote_bytes if replica.tier else 0))]
-    if (cleaning := replica.cleaning) and start < (middle := cleaning.compacted_offset) <= end:
-        parts = [(start, middle, cleaning.cleaned_bytes), (middle, end, cleaning.uncleaned_bytes)]
-    unread = end - (partition.lag_records or 0)
+    sized_ranges = [
+        (start, end, replica.size_bytes + (replica.tier.remote_bytes if replica.tier else 0))
+    ]
+    if (cleaning_status := replica.cleaning) and start < (
+        compacted_offset := cleaning_status.compacted_offset
+    ) <= end:
+        sized_ranges = [
+            (start, compacted_offset, cleaning_status.cleaned_bytes),
+            (compacted_offset, end, cleaning_status.uncleaned_bytes),
+        ]
+    first_unread_offset = end - (partition.lag_records or 0)
     return sum(
-        size_bytes * max(0, above - max(below, unread)) // max(1, above - below)
-        for below, above, size_bytes in parts
+        size_bytes
+        * max(0, range_end - max(range_start, first_unread_offset))
+        // max(1, range_end - range_start)
+        for range_start, range_end, size_bytes in sized_ranges
     )
 
 
-def group_stuck(facts: ClusterFacts) -> Iterator[Symptom]:
+def group_stuck(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the groups in which a member holds a record for minutes, or has stopped committing."""
-    for group in _groups_by_lag(facts):
-        stall = find_stall(group, facts.now_ms)
+    for group in _groups_by_lag(cluster_facts):
+        stall = find_stall(group, cluster_facts.now_ms)
         if stall.cause is not None:
             yield _stuck_on_records_symptom(group, stall.cause)
         elif stall.partitions:
-            waiting = sum(each.lag_records or 0 for each in stall.partitions)
-            is_bound = any(each.lag_is_upper_bound for each in stall.partitions)
+            waiting_count = sum(partition.lag_records or 0 for partition in stall.partitions)
+            is_upper_bound = any(partition.lag_is_upper_bound for partition in stall.partitions)
             yield Symptom(
                 f"group {group.name} is stuck in {join_first_names(map(_partition_name, stall.partitions))}, where"
-                f" {format_record_count(waiting, is_bound)} waited for up to"
+                f" {format_record_count(waiting_count, is_upper_bound)} waited for up to"
                 f" {format_duration(_lag_ms(stall.partitions[0]))}; {UNKNOWN_CAUSE_TEXT}",
                 "Look at the consumer's log, and restart a consumer that hangs. The command shows"
                 " each member's client id and host.",
@@ -171,34 +190,43 @@ def group_stuck(facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _stuck_on_records_symptom(group: GroupDescription, cause: UnfinishedRecords) -> Symptom:
-    held = cause.records
-    offsets = {"from": f"{held.start_offset}:{held.end_offset}"}
-    look = command("consume", held.topic, partition=held.partition, **offsets)
+    held_records = cause.records
+    offsets = {"from": f"{held_records.start_offset}:{held_records.end_offset}"}
+    consume_command = command(
+        "consume", held_records.topic, partition=held_records.partition, **offsets
+    )
     problem = f"group {group.name} is stuck: {cause.text}"
     if not cause.can_skip:
         advice = "Look at the consumer's log. The command prints the records that the member holds."
-        return Symptom(problem, f"{cause.why_not_skip} {advice}", look)
+        return Symptom(problem, f"{cause.why_not_skip} {advice}", consume_command)
     return Symptom(
         problem,
-        f"Look at the consumer's log, and at the record ({look}). If the record can never be"
+        f"Look at the consumer's log, and at the record ({consume_command}). If the record can never be"
         " processed, skip it. The command shows a preview. Add --yes to apply it. Then restart the"
         " consumer if it still hangs.",
         command(
-            "group reset", group.name, topic=f"{held.topic}:{held.partition}", to=held.end_offset
+            "group reset",
+            group.name,
+            topic=f"{held_records.topic}:{held_records.partition}",
+            to=held_records.end_offset,
         ),
     )
 
 
-def group_without_members(facts: ClusterFacts) -> Iterator[Symptom]:
+def group_without_members(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the groups that have waiting records, but neither members nor recent commits.
 
     Commits count because a consumer that assigns its own partitions is not a member.
     """
-    for group in _groups_by_lag(facts):
+    for group in _groups_by_lag(cluster_facts):
         if not group.empty_since_ms or not group.lag_records:
             continue
-        commits = (each.committed.committed_at_ms for each in group.partitions if each.committed)
-        idle_ms = facts.now_ms - max(group.empty_since_ms, *commits)
+        commit_times_ms = (
+            partition.committed.committed_at_ms
+            for partition in group.partitions
+            if partition.committed
+        )
+        idle_ms = cluster_facts.now_ms - max(group.empty_since_ms, *commit_times_ms)
         if idle_ms >= RESTART_GRACE_MS:
             yield Symptom(
                 f"group {group.name} has had no members for {format_duration(idle_ms)}, and is"
@@ -208,17 +236,19 @@ def group_without_members(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def group_problem(facts: ClusterFacts) -> Iterator[Symptom]:
+def group_problem(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the problems that coordinators see in their groups, unless `group_stuck` reports them."""
-    for group in _groups_by_lag(facts):
-        stall = find_stall(group, facts.now_ms)
-        stuck = stall.member_ids if stall.cause or stall.partitions else ()
-        if found := [
-            e for e in group.findings if e.kind != NO_PROGRESS or e.member_id not in stuck
+    for group in _groups_by_lag(cluster_facts):
+        stall = find_stall(group, cluster_facts.now_ms)
+        stuck_member_ids = stall.member_ids if stall.cause or stall.partitions else ()
+        if findings := [
+            finding
+            for finding in group.findings
+            if finding.kind != NO_PROGRESS or finding.member_id not in stuck_member_ids
         ]:
-            who = f"member {found[0].member_id} " if found[0].member_id else ""
+            member_prefix = f"member {findings[0].member_id} " if findings[0].member_id else ""
             yield Symptom(
-                f"group {group.name}: {who}{found[0].detail}",
+                f"group {group.name}: {member_prefix}{findings[0].detail}",
                 "If a consumer hangs, restart it. If a topic is missing, create it or correct the"
                 " subscription. The command shows each member's client id and host.",
                 command("group describe", group.name),

@@ -13,36 +13,38 @@ from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom, command, join_first_names, nodes_phrase
 
 
-def replicas_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
+def replicas_share_host(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the partitions that have several replicas on one host."""
-    factors = {topic.name: topic.replication_factor for topic in facts.topics}
-    hosts = {node.node_id: node.host for node in facts.nodes if node.host}
-    names = []
-    for (topic, number), replicas in facts.partitions.items():
-        used = {hosts.get(each.node_id, each.node_id) for each in replicas}
+    factors = {topic.name: topic.replication_factor for topic in cluster_facts.topics}
+    hosts = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
+    partition_names = []
+    for (topic, partition_id), replicas in cluster_facts.partitions.items():
+        used_hosts = {hosts.get(replica.node_id, replica.node_id) for replica in replicas}
         # A partition that moves between the nodes of one host has an extra replica there.
-        if len(used) < min(len(replicas), factors.get(topic, 0)):
-            names.append(f"{topic}/{number}")
-    if names:
+        if len(used_hosts) < min(len(replicas), factors.get(topic, 0)):
+            partition_names.append(f"{topic}/{partition_id}")
+    if partition_names:
         yield Symptom(
-            f"{format_count(len(names), 'partition')} with several replicas on one host:"
-            f" {join_first_names(sorted(names))}",
+            f"{format_count(len(partition_names), 'partition')} with several replicas on one host:"
+            f" {join_first_names(sorted(partition_names))}",
             "Rebalancing moves them apart. If there are fewer hosts than replicas, first add a host"
             " or lower the topic's replication factor.",
             command("cluster rebalance --yes"),
         )
 
 
-def controllers_share_host(facts: ClusterFacts) -> Iterator[Symptom]:
+def controllers_share_host(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that several controllers run on one host."""
-    controllers = [node.node_id for node in facts.nodes if node.controller]
-    apart = one_node_per_host(facts, controllers)
-    if len(apart) == len(controllers):
+    controllers = [node.node_id for node in cluster_facts.nodes if node.controller]
+    one_controller_per_host = one_node_per_host(cluster_facts, controllers)
+    if len(one_controller_per_host) == len(controllers):
         return
-    wanted = one_node_per_host(facts, [*apart, *active_nodes(facts)])[: len(controllers)]
-    has_enough = len(wanted) == len(controllers)
+    proposed_controllers = one_node_per_host(
+        cluster_facts, [*one_controller_per_host, *active_nodes(cluster_facts)]
+    )[: len(controllers)]
+    has_enough = len(proposed_controllers) == len(controllers)
     yield Symptom(
-        f"the controllers, {nodes_phrase(controllers)}, run on only {format_count(len(apart), 'host')}",
+        f"the controllers, {nodes_phrase(controllers)}, run on only {format_count(len(one_controller_per_host), 'host')}",
         f"{'Choose' if has_enough else 'Add a host, and choose'} controllers on different hosts.",
-        command("cluster controllers", *sorted(wanted)) if has_enough else "",
+        command("cluster controllers", *sorted(proposed_controllers)) if has_enough else "",
     )

@@ -21,27 +21,27 @@ BLOCKED_MS: Final = 5_000
 CATALOG_PERCENT_MAX: Final = 80
 
 
-def queue_without_host(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_without_host(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the broker queues that no node is running.
 
     This includes the internal queues behind delayed exchanges and behind bindings from topics.
     """
-    by_cause: dict[str, list[str]] = {}
-    for label, why, _ in _objects_with_problem(facts, "no_host"):
-        by_cause.setdefault(why, []).append(label)
-    for why, labels in by_cause.items():
+    labels_by_cause: dict[str, list[str]] = {}
+    for label, cause, _ in _objects_with_problem(cluster_facts, "no_host"):
+        labels_by_cause.setdefault(cause, []).append(label)
+    for cause, labels in labels_by_cause.items():
         yield Symptom(
-            f"{join_first_names(labels)}: {why}",
+            f"{join_first_names(labels)}: {cause}",
             "A queue moves within seconds after a node has failed. If this lasts, remove the cause,"
             " and check that the partitions of __queues and __messaging have leaders.",
         )
 
 
-def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
+def messages_without_consumers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues with old messages and no consumers, unless they have a TTL or an expiry."""
-    for queue, age_ms in _queues_with_old_messages(facts):
-        expires = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
-        if not queue.ready or queue.consumers or queue.unacknowledged or expires:
+    for queue, age_ms in _queues_with_old_messages(cluster_facts):
+        expiry_arguments = queue.arguments.keys() & {"x-message-ttl", "x-expires"}
+        if not queue.ready or queue.consumers or queue.unacknowledged or expiry_arguments:
             continue
         if is_dead_letter_queue(queue.name):
             yield Symptom(
@@ -60,19 +60,21 @@ def messages_without_consumers(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def old_message_holds_disk(facts: ClusterFacts) -> Iterator[Symptom]:
+def old_message_holds_disk(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues in which one old message keeps many finished messages on disk."""
-    leaders = {each.topic: each for each in facts.replicas if each.role == "leader"}
-    for queue, age_ms in _queues_with_old_messages(facts):
-        if queue.ready is None or (log := leaders.get(queue.topic)) is None:
+    leaders_by_topic = {
+        replica.topic: replica for replica in cluster_facts.replicas if replica.role == "leader"
+    }
+    for queue, age_ms in _queues_with_old_messages(cluster_facts):
+        if queue.ready is None or (leader := leaders_by_topic.get(queue.topic)) is None:
             continue
-        stored = max(1, log.committed_end_offset - log.start_offset)
-        finished = stored - queue.ready - (queue.unacknowledged or 0)
-        held_bytes = log.size_bytes * finished // stored
-        if 2 * finished > stored and held_bytes >= HELD_BYTES_MIN:
+        stored_count = max(1, leader.committed_end_offset - leader.start_offset)
+        finished_count = stored_count - queue.ready - (queue.unacknowledged or 0)
+        held_bytes = leader.size_bytes * finished_count // stored_count
+        if 2 * finished_count > stored_count and held_bytes >= HELD_BYTES_MIN:
             yield Symptom(
                 f"{_queue_or_exchange_label('queue', queue)} has a message from {format_duration(age_ms)} ago, which keeps"
-                f" {format_count(finished, 'finished message')} (about {format_size(held_bytes)}) on disk",
+                f" {format_count(finished_count, 'finished message')} (about {format_size(held_bytes)}) on disk",
                 "Find the consumer that does not acknowledge it, and run streamlog messaging"
                 " connection close ID. A message that is requeued forever, or whose priority is too"
                 " low to get a turn, has the same effect.",
@@ -80,112 +82,114 @@ def old_message_holds_disk(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def exchange_missing(facts: ClusterFacts) -> Iterator[Symptom]:
+def exchange_missing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the dead-letter exchanges and alternate exchanges that do not exist."""
-    for label, why, _ in _objects_with_problem(facts, "missing_exchange"):
+    for label, explanation, _ in _objects_with_problem(cluster_facts, "missing_exchange"):
         yield Symptom(
-            f"{label}: {why}",
+            f"{label}: {explanation}",
             "Start the application that declares the exchange, or run streamlog messaging exchange"
             " create EXCHANGE --vhost VHOST --type TYPE. Use the type that your applications declare,"
             " because their declarations fail otherwise. Then bind a queue to it.",
         )
 
 
-def exchange_leads_nowhere(facts: ClusterFacts) -> Iterator[Symptom]:
+def exchange_leads_nowhere(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the dead-letter exchanges and alternate exchanges that have no destination."""
-    for label, why, _ in _objects_with_problem(facts, "dead_end"):
+    for label, explanation, _ in _objects_with_problem(cluster_facts, "dead_end"):
         yield Symptom(
-            f"{label}: {why}",
+            f"{label}: {explanation}",
             "Create a queue for these messages if there is none. Unless they use the default exchange,"
             " also run streamlog messaging binding create EXCHANGE --vhost VHOST --to-queue QUEUE"
             " --key KEY.",
         )
 
 
-def bound_topic_missing(facts: ClusterFacts) -> Iterator[Symptom]:
+def bound_topic_missing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the bindings whose topic was deleted."""
-    for each in facts.messaging.topic_bindings:
-        if why := each.problems.get("missing_topic"):
-            topic = each.source if each.source_kind == "topic" else each.destination
+    for binding in cluster_facts.messaging.topic_bindings:
+        if explanation := binding.problems.get("missing_topic"):
+            topic = binding.source if binding.source_kind == "topic" else binding.destination
             yield Symptom(
-                f"{_binding_label(each)}: {why}",
+                f"{_binding_label(binding)}: {explanation}",
                 "Create the topic again, or delete the binding.",
                 command("topic create", topic),
             )
 
 
-def binding_key_mistaken(facts: ClusterFacts) -> Iterator[Symptom]:
+def binding_key_mistaken(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find binding keys and record keys that use MQTT's `/` or NATS's `>` in place of AMQP's syntax."""
-    for each in facts.messaging.topic_bindings:
-        if not (why := each.problems.get("mistaken_key")):
+    for binding in cluster_facts.messaging.topic_bindings:
+        if not (explanation := binding.problems.get("mistaken_key")):
             continue
-        problem = f"{_binding_label(each)}: {why}"
-        if each.source_kind == "topic":
+        problem = f"{_binding_label(binding)}: {explanation}"
+        if binding.source_kind == "topic":
             yield Symptom(
                 problem,
                 "Make the producers write keys with dots. This warning ends within 15 minutes.",
             )
         else:
-            to = {"to_topic": each.destination, "vhost": each.vhost}
-            meant = filter_of_pattern(to_amqp_wildcards(each.key))
+            binding_options = {"to_topic": binding.destination, "vhost": binding.vhost}
+            intended_filter = filter_of_pattern(to_amqp_wildcards(binding.key))
             yield Symptom(
                 problem,
-                f"Delete the binding with the command below. Then run {command('mqtt bind', meant, **to)}",
-                command("mqtt unbind", filter_of_pattern(each.key), **to),
+                f"Delete the binding with the command below. Then run {command('mqtt bind', intended_filter, **binding_options)}",
+                command("mqtt unbind", filter_of_pattern(binding.key), **binding_options),
             )
 
 
-def owner_lacks_permission(facts: ClusterFacts) -> Iterator[Symptom]:
+def owner_lacks_permission(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the bindings and dead-letter exchanges that their owners may no longer use."""
-    for label, why, _ in _objects_with_problem(facts, "owner_denied"):
+    for label, explanation, _ in _objects_with_problem(cluster_facts, "owner_denied"):
         yield Symptom(
-            f"{label}: {why}",
+            f"{label}: {explanation}",
             "Grant the permission again, or repeat the declaration as a user who has it. That user"
             " becomes the owner.",
         )
 
 
-def messages_not_forwarded(facts: ClusterFacts) -> Iterator[Symptom]:
+def messages_not_forwarded(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find dead letters, delayed messages and topic records that cannot be forwarded to their queues."""
-    for label, why, _ in _objects_with_problem(facts, "not_forwarded"):
+    for label, explanation, _ in _objects_with_problem(cluster_facts, "not_forwarded"):
         yield Symptom(
-            f"{label}: {why}",
+            f"{label}: {explanation}",
             "Remove the cause, for example by consuming from a full queue. Forwarding then"
             " continues by itself.",
         )
 
 
-def subscriber_behind(facts: ClusterFacts) -> Iterator[Symptom]:
+def subscriber_behind(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the STOMP and JMS subscriptions whose backlog has reached half of its memory limit."""
-    for queue in facts.messaging.queues:
-        if why := queue.problems.get("subscriber_behind"):
+    for queue in cluster_facts.messaging.queues:
+        if explanation := queue.problems.get("subscriber_behind"):
             yield Symptom(
-                f"{_queue_or_exchange_label('queue', queue)}: {why}",
+                f"{_queue_or_exchange_label('queue', queue)}: {explanation}",
                 "Find its connection with the command, and make that client acknowledge faster. A"
                 " durable subscription keeps its backlog on disk instead.",
                 command("messaging queue describe", queue.name, vhost=queue.vhost),
             )
 
 
-def connections_blocked(facts: ClusterFacts) -> Iterator[Symptom]:
+def connections_blocked(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the connections whose current publish has waited for several seconds."""
-    by_cause: dict[str, list[str]] = {}
-    for each in facts.messaging.connections:
-        if each.blocked_reason and each.blocked_ms >= BLOCKED_MS:
-            by_cause.setdefault(each.blocked_reason, []).append(each.name or each.address)
-    for why, names in by_cause.items():
+    names_by_cause: dict[str, list[str]] = {}
+    for connection in cluster_facts.messaging.connections:
+        if connection.blocked_reason and connection.blocked_ms >= BLOCKED_MS:
+            names_by_cause.setdefault(connection.blocked_reason, []).append(
+                connection.name or connection.address
+            )
+    for cause, names in names_by_cause.items():
         yield Symptom(
-            f"{format_count(len(names), 'connection')} ({join_first_names(names)}) cannot publish: {why}",
+            f"{format_count(len(names), 'connection')} ({join_first_names(names)}) cannot publish: {cause}",
             "Raise the user's quota, or fix the problems of disks and nodes in this report.",
             command("messaging connection list"),
         )
 
 
-def messaging_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
+def messaging_near_limit(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the cluster is close to its limit on exchanges, queues and bindings."""
-    if (usage := facts.messaging.usage) is None:
+    if (usage := cluster_facts.messaging.usage) is None:
         return
-    for used, limit, what in (
+    for used_count, limit, resource_name in (
         (
             usage.entries,
             usage.entries_max,
@@ -193,47 +197,59 @@ def messaging_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
         ),
         (usage.stored_queues, usage.stored_queues_max, "stored queues"),
     ):
-        if 100 * used >= CATALOG_PERCENT_MAX * limit:
+        if 100 * used_count >= CATALOG_PERCENT_MAX * limit:
             yield Symptom(
-                f"the cluster uses {used:,} of its {limit:,} {what}",
+                f"the cluster uses {used_count:,} of its {limit:,} {resource_name}",
                 "Find the virtual host that has the most, and delete what is unused. Applications"
                 " should make their temporary queues exclusive, or give them x-expires.",
                 command("messaging vhost list"),
             )
 
 
-def _queues_with_old_messages(facts: ClusterFacts) -> list[tuple[MessagingQueue, int]]:
+def _queues_with_old_messages(cluster_facts: ClusterFacts) -> list[tuple[MessagingQueue, int]]:
     """Return the broker queues that have an old message, each with that age in ms, oldest first."""
-    ages = {e.name: e.oldest_age_ms for e in facts.queues if e.oldest_age_ms >= UNATTENDED_MS}
-    found = [(each, ages[each.topic]) for each in facts.messaging.queues if each.topic in ages]
-    return sorted(found, key=lambda each: -each[1])
+    ages_ms_by_name = {
+        native_queue.name: native_queue.oldest_age_ms
+        for native_queue in cluster_facts.queues
+        if native_queue.oldest_age_ms >= UNATTENDED_MS
+    }
+    queues_with_ages = [
+        (queue, ages_ms_by_name[queue.topic])
+        for queue in cluster_facts.messaging.queues
+        if queue.topic in ages_ms_by_name
+    ]
+    return sorted(queues_with_ages, key=lambda queue_and_age: -queue_and_age[1])
 
 
 def _objects_with_problem(
-    facts: ClusterFacts, kind: str
+    cluster_facts: ClusterFacts, kind: str
 ) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
     """Return the queues, exchanges and bindings that report this kind of problem.
 
     Each comes as (its name for messages, the problem's explanation, its description).
     """
-    labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
+    labelled_entities: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
         *(
-            (_queue_or_exchange_label("queue", each), each)
-            for each in facts.messaging.queues
-            if each.problems
+            (_queue_or_exchange_label("queue", queue), queue)
+            for queue in cluster_facts.messaging.queues
+            if queue.problems
         ),
         *(
-            (_queue_or_exchange_label("exchange", each), each)
-            for each in facts.messaging.exchanges
-            if each.problems
+            (_queue_or_exchange_label("exchange", exchange), exchange)
+            for exchange in cluster_facts.messaging.exchanges
+            if exchange.problems
         ),
-        *((_binding_label(each), each) for each in facts.messaging.topic_bindings),
+        *((_binding_label(binding), binding) for binding in cluster_facts.messaging.topic_bindings),
     ]
-    return [(label, e.problems[kind], e) for label, e in labelled if kind in e.problems]
+    return [
+        (label, entity.problems[kind], entity)
+        for label, entity in labelled_entities
+        if kind in entity.problems
+    ]
 
 
-def _queue_or_exchange_label(kind: str, named: Exchange | MessagingQueue) -> str:
-    return f"{kind} {named.name!r} in the virtual host {named.vhost!r}"
+def _queue_or_exchange_label(kind: str, entity: Exchange | MessagingQueue) -> str:
+    return f"{kind} {entity.name!r} in the virtual host {entity.vhost!r}"
 
 
 def _binding_label(binding: MessagingBinding) -> str:

@@ -31,68 +31,72 @@ _FREE_DISK_ADVICE: Final = (
 )
 
 
-def active_nodes(facts: ClusterFacts) -> list[int]:
+def active_nodes(cluster_facts: ClusterFacts) -> list[int]:
     """Return the ids of the nodes that are live and accept new replicas."""
-    return [node.node_id for node in facts.nodes if node.live and node.condition == "active"]
+    return [
+        node.node_id for node in cluster_facts.nodes if node.live and node.condition == "active"
+    ]
 
 
-def one_node_per_host(facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
+def one_node_per_host(cluster_facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
     """Filter node ids so that only the first node of each host machine remains."""
-    hosts = {node.node_id: node.host for node in facts.nodes if node.host}
-    first: dict[str | int, int] = {}
+    hosts = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
+    first_node_by_host: dict[str | int, int] = {}
     for node_id in node_ids:
-        first.setdefault(hosts.get(node_id, node_id), node_id)
-    return list(first.values())
+        first_node_by_host.setdefault(hosts.get(node_id, node_id), node_id)
+    return list(first_node_by_host.values())
 
 
 def _hosts_whose_nodes_all_match(
-    facts: ClusterFacts, applies: Callable[[NodeDescription], bool]
+    cluster_facts: ClusterFacts, predicate: Callable[[NodeDescription], bool]
 ) -> dict[str, list[int]]:
-    """Return the node ids by host, for each host that has several nodes, all satisfying `applies`."""
-    hosts: dict[str, list[NodeDescription]] = {}
-    for node in facts.nodes:
-        hosts.setdefault(node.host, []).append(node)
+    """Return the node ids by host, for each host that has several nodes, all satisfying `predicate`."""
+    nodes_by_host: dict[str, list[NodeDescription]] = {}
+    for node in cluster_facts.nodes:
+        nodes_by_host.setdefault(node.host, []).append(node)
     return {
         host: [node.node_id for node in nodes]
-        for host, nodes in hosts.items()
-        if host and len(nodes) > 1 and all(map(applies, nodes))
+        for host, nodes in nodes_by_host.items()
+        if host and len(nodes) > 1 and all(map(predicate, nodes))
     }
 
 
-def no_majority(facts: ClusterFacts) -> Iterator[Symptom]:
+def no_majority(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the controllers have not elected a leader for the cluster's metadata."""
-    if facts.cluster is None or facts.cluster.metadata_leader_node_id:
+    if cluster_facts.cluster is None or cluster_facts.cluster.metadata_leader_node_id:
         return
-    controllers = [node for node in facts.nodes if node.controller]
-    down = [node.node_id for node in controllers if not node.live]
-    if 2 * len(down) < len(controllers):
+    controllers = [node for node in cluster_facts.nodes if node.controller]
+    down_node_ids = [node.node_id for node in controllers if not node.live]
+    if 2 * len(down_node_ids) < len(controllers):
         yield Symptom(
             "the metadata has no leader, although a majority of the controllers is running",
             "An election takes a few seconds. If the problem persists, each controller's /readyz"
             " endpoint and log say what it is waiting for.",
         )
         return
-    left = [node.address for node in controllers if node.live]
+    live_addresses = [node.address for node in controllers if node.live]
     yield Symptom(
-        f"the metadata has no leader: {len(down)} of {len(controllers)} controllers are down",
-        f"Start {nodes_phrase(down)}, or fix the network. Consider a forced recovery only if"
+        f"the metadata has no leader: {len(down_node_ids)} of {len(controllers)} controllers are down",
+        f"Start {nodes_phrase(down_node_ids)}, or fix the network. Consider a forced recovery only if"
         " their disks are permanently lost. A dry run shows what it would keep. If the cluster"
         " is secured, run it on that node's machine, and add the option --node-certs-dir.",
-        command("cluster force-recover --dry-run", node=left[0]) if left else "",
+        command("cluster force-recover --dry-run", node=live_addresses[0])
+        if live_addresses
+        else "",
     )
 
 
-def node_down(facts: ClusterFacts) -> Iterator[Symptom]:
+def node_down(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that are down, according to the node that described the cluster."""
-    hosts = _hosts_whose_nodes_all_match(facts, lambda node: not node.live)
-    for host, node_ids in hosts.items():
+    down_hosts = _hosts_whose_nodes_all_match(cluster_facts, lambda node: not node.live)
+    for host, node_ids in down_hosts.items():
         yield Symptom(
             f"host {host} is down or unreachable, with {nodes_phrase(node_ids)}",
             "Start its service. If its disk is lost, start a new host, and run this for each node:"
             " streamlog node replace OLD --with NEW",
         )
-    for node in facts.nodes:
-        if not node.live and node.host not in hosts:
+    for node in cluster_facts.nodes:
+        if not node.live and node.host not in down_hosts:
             yield Symptom(
                 f"node {node.node_id} ({node.address}) is down or unreachable",
                 "Start the node. The last line of its log says why it stopped. If its disk is lost,"
@@ -100,10 +104,10 @@ def node_down(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def node_silent(facts: ClusterFacts) -> Iterator[Symptom]:
+def node_silent(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that are in contact with the cluster, but do not answer this client."""
-    for node in facts.nodes:
-        if node.live and facts.health.get(node.node_id) is None:
+    for node in cluster_facts.nodes:
+        if node.live and cluster_facts.health.get(node.node_id) is None:
             yield Symptom(
                 f"node {node.node_id} does not answer, so its health is unknown",
                 f"The other nodes are in contact with it. Check that clients can reach {node.address}:"
@@ -112,37 +116,41 @@ def node_silent(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def disk_full(facts: ClusterFacts) -> Iterator[Symptom]:
+def disk_full(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a full disk."""
-    for node in facts.health_reports:
-        for each in node.problems:
-            if each.name in _DISK_FULL_PROBLEMS:
+    for node in cluster_facts.health_reports:
+        for problem in node.problems:
+            if problem.name in _DISK_FULL_PROBLEMS:
                 yield Symptom(
-                    f"node {each.node_id}: {each.detail}",
+                    f"node {problem.node_id}: {problem.detail}",
                     _FREE_DISK_ADVICE
-                    + _compacted_topics_warning(facts, each.node_id)
-                    + _amqp_queue_topics_warning(facts),
+                    + _compacted_topics_warning(cluster_facts, problem.node_id)
+                    + _amqp_queue_topics_warning(cluster_facts),
                     command("topic list --size"),
                 )
 
 
-def _compacted_topics_warning(facts: ClusterFacts, node_id: int) -> str:
+def _compacted_topics_warning(cluster_facts: ClusterFacts, node_id: int) -> str:
     """Return a warning about the node's compacted topics, largest first, or "" if it has none."""
-    replicas = facts.stored[node_id].replicas if node_id in facts.stored else ()
-    largest = sorted(replicas, key=lambda each: -each.size_bytes)
-    names = dict.fromkeys(r.topic for r in largest if r.cleaning and r.cleaning.compacts)
-    if not names:
+    replicas = cluster_facts.stored[node_id].replicas if node_id in cluster_facts.stored else ()
+    replicas_by_size = sorted(replicas, key=lambda replica: -replica.size_bytes)
+    compacted_topics = dict.fromkeys(
+        replica.topic
+        for replica in replicas_by_size
+        if replica.cleaning and replica.cleaning.compacts
+    )
+    if not compacted_topics:
         return ""
     return (
-        f" Do not trim a compacted topic ({join_first_names(names)}), because that deletes the latest values"
+        f" Do not trim a compacted topic ({join_first_names(compacted_topics)}), because that deletes the latest values"
         " of keys. Lower its min.cleanable.dirty.ratio instead. Compaction needs free space for one"
         " segment."
     )
 
 
-def _amqp_queue_topics_warning(facts: ClusterFacts) -> str:
+def _amqp_queue_topics_warning(cluster_facts: ClusterFacts) -> str:
     """Return a warning not to trim the topics that hold AMQP queues, or "" if there are none."""
-    if not any(each.topic.startswith(STORED_PREFIX) for each in facts.replicas):
+    if not any(replica.topic.startswith(STORED_PREFIX) for replica in cluster_facts.replicas):
         return ""
     return (
         f" Do not trim or alter the topics named {STORED_PREFIX}*, which hold the queues of AMQP"
@@ -150,9 +158,9 @@ def _amqp_queue_topics_warning(facts: ClusterFacts) -> str:
     )
 
 
-def clock_wrong(facts: ClusterFacts) -> Iterator[Symptom]:
+def clock_wrong(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a clock that differs from the others."""
-    for name, problem in _reported_problems(facts):
+    for name, problem in _reported_problems(cluster_facts):
         if name in _CLOCK_PROBLEMS:
             yield Symptom(
                 problem,
@@ -160,72 +168,78 @@ def clock_wrong(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def node_problem(facts: ClusterFacts) -> Iterator[Symptom]:
+def node_problem(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the problems that nodes report about themselves, other than full disks and wrong clocks.
 
     This includes kinds of problems that a later release adds.
     """
-    for name, problem in _reported_problems(facts):
+    for name, problem in _reported_problems(cluster_facts):
         if name not in _DISK_FULL_PROBLEMS + _CLOCK_PROBLEMS:
             yield Symptom(
                 problem, f"Follow the node's advice. For details, search its log for {name}."
             )
 
 
-def _reported_problems(facts: ClusterFacts) -> list[tuple[str, str]]:
+def _reported_problems(cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
     return [
-        (each.name, f"node {each.node_id}: {each.detail}")
-        for node in facts.health_reports
-        for each in node.problems
+        (problem.name, f"node {problem.node_id}: {problem.detail}")
+        for node in cluster_facts.health_reports
+        for problem in node.problems
     ]
 
 
-def disk_low(facts: ClusterFacts) -> Iterator[Symptom]:
+def disk_low(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes whose disk is nearly full, but not full yet."""
-    full = {
-        each.node_id
-        for n in facts.health_reports
-        for each in n.problems
-        if each.name in _DISK_FULL_PROBLEMS
+    full_node_ids = {
+        problem.node_id
+        for health_report in cluster_facts.health_reports
+        for problem in health_report.problems
+        if problem.name in _DISK_FULL_PROBLEMS
     }
-    for node in sorted(facts.stored.values(), key=lambda each: each.disk_free_bytes):
+    for node in sorted(
+        cluster_facts.stored.values(), key=lambda node_report: node_report.disk_free_bytes
+    ):
         size_bytes = sum(replica.size_bytes for replica in node.replicas)
         needed_bytes = max(FREE_BYTES_MIN, FREE_SHARE_MIN * size_bytes)
-        if node.disk_free_bytes < needed_bytes and node.node_id not in full:
+        if node.disk_free_bytes < needed_bytes and node.node_id not in full_node_ids:
             yield Symptom(
                 f"node {node.node_id} has only {format_size(node.disk_free_bytes)} free on its disk,"
                 f" and stores {format_size(size_bytes)}",
                 _FREE_DISK_ADVICE
-                + _compacted_topics_warning(facts, node.node_id)
-                + _amqp_queue_topics_warning(facts),
+                + _compacted_topics_warning(cluster_facts, node.node_id)
+                + _amqp_queue_topics_warning(cluster_facts),
                 command("topic list --size"),
             )
 
 
-def few_controllers(facts: ClusterFacts) -> Iterator[Symptom]:
+def few_controllers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that there are fewer than three controllers, although enough hosts are available."""
-    controllers = [node.node_id for node in facts.nodes if node.controller]
-    active = sorted(active_nodes(facts), key=lambda node_id: node_id not in controllers)
-    active = one_node_per_host(facts, active)
-    if len(controllers) < FAULT_TOLERANT_NODES_MIN <= len(active):
+    controllers = [node.node_id for node in cluster_facts.nodes if node.controller]
+    candidate_node_ids = sorted(
+        active_nodes(cluster_facts), key=lambda node_id: node_id not in controllers
+    )
+    candidate_node_ids = one_node_per_host(cluster_facts, candidate_node_ids)
+    if len(controllers) < FAULT_TOLERANT_NODES_MIN <= len(candidate_node_ids):
         yield Symptom(
             f"the metadata is stored only on {nodes_phrase(controllers)}",
             "Make three nodes controllers.",
-            command("cluster controllers", *sorted(active[:FAULT_TOLERANT_NODES_MIN])),
+            command("cluster controllers", *sorted(candidate_node_ids[:FAULT_TOLERANT_NODES_MIN])),
         )
 
 
-def node_out_of_service(facts: ClusterFacts) -> Iterator[Symptom]:
+def node_out_of_service(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that an operator took out of service, and may have forgotten."""
-    hosts = _hosts_whose_nodes_all_match(facts, lambda node: node.condition == "maintenance")
-    for host, node_ids in hosts.items():
+    maintenance_hosts = _hosts_whose_nodes_all_match(
+        cluster_facts, lambda node: node.condition == "maintenance"
+    )
+    for host, node_ids in maintenance_hosts.items():
         yield Symptom(
             f"host {host} is in maintenance, with {nodes_phrase(node_ids)}",
             "When the maintenance is finished, return the host to service.",
             command("node maintenance", host, "off"),
         )
-    for node in facts.nodes:
-        if node.condition == "maintenance" and node.host not in hosts:
+    for node in cluster_facts.nodes:
+        if node.condition == "maintenance" and node.host not in maintenance_hosts:
             yield Symptom(
                 f"node {node.node_id} is in maintenance",
                 "When the maintenance is finished, return the node to service.",
@@ -234,28 +248,34 @@ def node_out_of_service(facts: ClusterFacts) -> Iterator[Symptom]:
         elif node.condition == "draining":
             yield Symptom(
                 f"node {node.node_id} is draining or drained",
-                f"Once it is empty, {_removal_advice(facts, node)}. To return it to service"
+                f"Once it is empty, {_removal_advice(cluster_facts, node)}. To return it to service"
                 " instead, run the command.",
                 command("node undrain", node.node_id),
             )
 
 
-def _removal_advice(facts: ClusterFacts, node: NodeDescription) -> str:
+def _removal_advice(cluster_facts: ClusterFacts, node: NodeDescription) -> str:
     """Return advice on how to remove a drained node. A controller must first give up that role."""
-    removal = f"remove it ({command('node remove', node.node_id)})"
+    removal_step = f"remove it ({command('node remove', node.node_id)})"
     if not node.controller:
-        return removal
-    controllers = [each.node_id for each in facts.nodes if each.controller]
-    kept = [each for each in controllers if each != node.node_id]
-    others = sorted(one_node_per_host(facts, [*kept, *active_nodes(facts)])[: len(controllers)])
-    if not others:
-        return f"and another node is the controller, {removal}"
-    return f"choose other controllers ({command('cluster controllers', *others)}) and {removal}"
+        return removal_step
+    controllers = [
+        cluster_node.node_id for cluster_node in cluster_facts.nodes if cluster_node.controller
+    ]
+    remaining_controllers = [node_id for node_id in controllers if node_id != node.node_id]
+    new_controllers = sorted(
+        one_node_per_host(cluster_facts, [*remaining_controllers, *active_nodes(cluster_facts)])[
+            : len(controllers)
+        ]
+    )
+    if not new_controllers:
+        return f"and another node is the controller, {removal_step}"
+    return f"choose other controllers ({command('cluster controllers', *new_controllers)}) and {removal_step}"
 
 
-def version_not_raised(facts: ClusterFacts) -> Iterator[Symptom]:
+def version_not_raised(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that all nodes were upgraded, but the cluster version was not raised."""
-    cluster = facts.cluster
+    cluster = cluster_facts.cluster
     if cluster and cluster.newest_cluster_version > cluster.cluster_version:
         yield Symptom(
             f"the cluster has version {cluster.cluster_version}, but all nodes support version"

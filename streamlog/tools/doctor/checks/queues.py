@@ -23,9 +23,9 @@ RETENTION_PERCENT_MAX: Final = 50
 """The doctor warns when a queue's oldest message has used up more of its retention than this."""
 
 
-def queue_problem(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_problem(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose coordinator reports a problem."""
-    for queue in facts.queues:
+    for queue in cluster_facts.queues:
         if queue.problems:
             yield Symptom(
                 f"queue {queue.name}: {queue.problems[0]}",
@@ -35,28 +35,30 @@ def queue_problem(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def queue_near_retention(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_near_retention(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose oldest message has used up more than half of its topic's retention."""
-    for queue in sorted(facts.queues, key=lambda each: -each.retention_used_percent):
+    for queue in sorted(cluster_facts.queues, key=lambda queue: -queue.retention_used_percent):
         if queue.retention_used_percent > RETENTION_PERCENT_MAX and not queue.holds_retention:
-            bound = "up to " if queue.backlog_is_upper_bound else ""
+            count_prefix = "up to " if queue.backlog_is_upper_bound else ""
             has_work = queue.ready or queue.leased or queue.delayed
-            awaited = [] if has_work else [each.topic for each in queue.bindings]
-            lost = f"; it has had {format_count(queue.totals.deleted, 'message')} deleted before their delivery"
+            bound_topics = [] if has_work else [binding.topic for binding in queue.bindings]
+            deletion_remark = f"; it has had {format_count(queue.totals.deleted, 'message')} deleted before their delivery"
             yield Symptom(
-                f"queue {queue.name} has a backlog of {bound}{format_count(queue.backlog, 'message')}, and the"
+                f"queue {queue.name} has a backlog of {count_prefix}{format_count(queue.backlog, 'message')}, and the"
                 f" oldest has used up {queue.retention_used_percent}% of its topic's retention"
-                + (lost if queue.totals.deleted else ""),
-                lagging_reader_advice(facts, awaited, "Start more workers.")
+                + (deletion_remark if queue.totals.deleted else ""),
+                lagging_reader_advice(cluster_facts, bound_topics, "Start more workers.")
                 + " Until the workers have caught up, set hold.retention if the disks"
                 " have room, so that retention does not delete the queue's messages.",
                 command("queue alter", queue.name, set="hold.retention=true"),
             )
 
 
-def queue_without_owner(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_without_owner(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues that have no owner, and so escape permission checks, in a cluster with logins."""
-    for queue in _user_queues(facts) if facts.principal.startswith(USER_PREFIX) else ():
+    for queue in (
+        _user_queues(cluster_facts) if cluster_facts.principal.startswith(USER_PREFIX) else ()
+    ):
         if not queue.owner:
             yield Symptom(
                 f"queue {queue.name} has no owner",
@@ -65,9 +67,9 @@ def queue_without_owner(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def queue_paused(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_paused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues that are paused by their setting or by their circuit breaker."""
-    for queue in facts.queues:
+    for queue in cluster_facts.queues:
         if queue.paused and TOPIC_DELETED_LABEL in queue.labels:
             yield Symptom(
                 f"the Pub/Sub subscription {queue.name} is paused, because its topic was deleted",
@@ -82,31 +84,35 @@ def queue_paused(facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def queue_without_workers(facts: ClusterFacts) -> Iterator[Symptom]:
+def queue_without_workers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the queues whose messages have waited long while no worker processes or asks for any."""
-    for queue in sorted(_user_queues(facts), key=lambda each: -each.oldest_age_ms):
-        attended = queue.leased or queue.delayed or queue.waiting_receivers
-        if queue.ready and not (attended or queue.paused) and queue.oldest_age_ms >= UNATTENDED_MS:
-            bound = "up to " if queue.ready_is_upper_bound else ""
+    for queue in sorted(_user_queues(cluster_facts), key=lambda queue: -queue.oldest_age_ms):
+        has_workers = queue.leased or queue.delayed or queue.waiting_receivers
+        if (
+            queue.ready
+            and not (has_workers or queue.paused)
+            and queue.oldest_age_ms >= UNATTENDED_MS
+        ):
+            count_prefix = "up to " if queue.ready_is_upper_bound else ""
             yield Symptom(
-                f"queue {queue.name} has no workers, and {bound}{format_count(queue.ready, 'message')} ready,"
+                f"queue {queue.name} has no workers, and {count_prefix}{format_count(queue.ready, 'message')} ready,"
                 f" the oldest from {format_duration(queue.oldest_age_ms)} ago",
                 f"Start its workers. {_waiting_risk_text(queue)} If nobody needs the queue any more, delete it.",
                 command("queue delete", queue.name),
             )
 
 
-def _user_queues(facts: ClusterFacts) -> list[QueueDescription]:
+def _user_queues(cluster_facts: ClusterFacts) -> list[QueueDescription]:
     """Return the queues that users created, without the internal ones behind AMQP and other brokers.
 
     The internal queues have no owners or workers.
     """
     return [
-        each
-        for each in facts.queues
-        if not each.name.startswith(STORED_PREFIX)
-        or each.owner
-        or each.settings.get("dead.letter.topic")
+        queue
+        for queue in cluster_facts.queues
+        if not queue.name.startswith(STORED_PREFIX)
+        or queue.owner
+        or queue.settings.get("dead.letter.topic")
     ]
 
 
@@ -120,32 +126,40 @@ def _waiting_risk_text(queue: QueueDescription) -> str:
     return "Until then, retention or compaction may remove the waiting messages."
 
 
-def subscription_held(facts: ClusterFacts) -> Iterator[Symptom]:
+def subscription_held(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the SNS subscriptions that have not delivered a message for several minutes."""
-    for topic, held in facts.held_subscriptions.items():
-        for each in held:
+    for topic, stalled_subscriptions in cluster_facts.held_subscriptions.items():
+        for subscription in stalled_subscriptions:
             yield Symptom(
-                f"the subscription of the SQS queue {each.queue} to {topic} is more than"
+                f"the subscription of the SQS queue {subscription.queue} to {topic} is more than"
                 f" {format_duration(SUBSCRIPTION_STALLED_MS)} behind",
                 "Check that an SQS gateway is running. Then call GetSubscriptionAttributes with the"
-                f" SubscriptionArn {each.arn}. Its attribute DeliveryProblem says what to fix.",
+                f" SubscriptionArn {subscription.arn}. Its attribute DeliveryProblem says what to fix.",
             )
 
 
 def dead_letters(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find dead letters that were neither redriven nor purged, or are in an SQS dead-letter queue."""
-    for name, count in sorted(facts.dead_letters.items(), key=lambda each: -each[1]):
+    for name, count in sorted(
+        facts.dead_letters.items(), key=lambda name_and_count: -name_and_count[1]
+    ):
         if count:
-            at_least = "at least " if count >= DEAD_LETTERS_MAX else ""
+            count_prefix = "at least " if count >= DEAD_LETTERS_MAX else ""
             yield Symptom(
-                f"queue {name} has {at_least}{format_count(count, 'dead letter')}",
+                f"queue {name} has {count_prefix}{format_count(count, 'dead letter')}",
                 f"See why they failed ({command('queue dlq list', name)}), fix the cause, and"
                 " redrive them. To discard them instead, use streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
             )
-    for target in {each.name: each for each in facts.sqs_dead_letters.values()}.values():
+    for target in {
+        sqs_queue.name: sqs_queue for sqs_queue in facts.sqs_dead_letters.values()
+    }.values():
         if target.messages:
-            sources = (k for k, each in facts.sqs_dead_letters.items() if each.name == target.name)
+            sources = (
+                source_name
+                for source_name, sqs_queue in facts.sqs_dead_letters.items()
+                if sqs_queue.name == target.name
+            )
             yield Symptom(
                 f"queue {target.name}, the SQS dead-letter queue of {join_first_names(sources)}, holds"
                 f" {format_count(target.messages, 'message')}",

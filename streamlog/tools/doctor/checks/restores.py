@@ -8,9 +8,9 @@ from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom
 
 
-def restore_unfinished(facts: ClusterFacts) -> Iterator[Symptom]:
+def restore_unfinished(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the topics that a restore has begun and not finished."""
-    for topic in facts.topics:
+    for topic in cluster_facts.topics:
         if topic.restore_in_progress:
             yield Symptom(
                 f"topic {topic.name} is not completely restored",

@@ -8,9 +8,9 @@ from streamlog.tools.doctor.facts import ClusterFacts
 from streamlog.tools.doctor.finding import Symptom
 
 
-def subject_missing(facts: ClusterFacts) -> Iterator[Symptom]:
+def subject_missing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the topics that validate keys or values against a subject without versions."""
-    for topic, part in facts.missing_subjects:
+    for topic, part in cluster_facts.missing_subjects:
         subject = f"{topic}-{part}"
         yield Symptom(
             f"topic {topic} validates its {part}s, but the subject {subject} has no versions",

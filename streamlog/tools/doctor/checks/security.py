@@ -10,39 +10,39 @@ from streamlog.tools.doctor.finding import Symptom, command
 from streamlog.tools.doctor.protection import ClusterSecurityState
 
 
-def certificate_expired(facts: ClusterFacts) -> Iterator[Symptom]:
+def certificate_expired(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that still answer, but have an expired certificate."""
-    for left_ms, node_id in _certificates_due_for_renewal(facts):
-        if left_ms <= 0:
+    for remaining_ms, node_id in _certificates_due_for_renewal(cluster_facts):
+        if remaining_ms <= 0:
             yield _renewal_symptom(
-                f"a certificate of node {node_id} expired {format_duration(-left_ms)} ago"
+                f"a certificate of node {node_id} expired {format_duration(-remaining_ms)} ago"
             )
 
 
-def certificate_expiring(facts: ClusterFacts) -> Iterator[Symptom]:
+def certificate_expiring(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a certificate that is due for renewal."""
-    for left_ms, node_id in _certificates_due_for_renewal(facts):
-        if left_ms > 0:
+    for remaining_ms, node_id in _certificates_due_for_renewal(cluster_facts):
+        if remaining_ms > 0:
             yield _renewal_symptom(
-                f"a certificate of node {node_id} expires in {format_duration(left_ms)}"
+                f"a certificate of node {node_id} expires in {format_duration(remaining_ms)}"
             )
 
 
-def certificate_refused(facts: ClusterFacts) -> Iterator[Symptom]:
+def certificate_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that keep an old certificate, because they cannot use the changed files."""
-    for node in facts.health_reports:
-        if node.security and (why := node.security.refused_certificate):
+    for node in cluster_facts.health_reports:
+        if node.security and (reason := node.security.refused_certificate):
             yield Symptom(
-                f"node {node.node_id} refuses its changed certificate files: {why}",
+                f"node {node.node_id} refuses its changed certificate files: {reason}",
                 "Correct the files, or put the previous ones back. The node reads them again by itself.",
             )
 
 
-def _certificates_due_for_renewal(facts: ClusterFacts) -> list[tuple[int, int]]:
+def _certificates_due_for_renewal(cluster_facts: ClusterFacts) -> list[tuple[int, int]]:
     """Return the milliseconds left and the node id of each certificate that is due for renewal."""
     return sorted(
-        (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)
-        for node in facts.health_reports
+        (node.security.certificate_expires_at_ms - cluster_facts.now_ms, node.node_id)
+        for node in cluster_facts.health_reports
         if node.security and node.security.renewal_due
     )
 
@@ -57,14 +57,14 @@ def _renewal_symptom(problem: str) -> Symptom:
     )
 
 
-def cluster_open(facts: ClusterFacts) -> Iterator[Symptom]:
+def cluster_open(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the cluster is unsecured or admits clients without TLS, with the next step to take."""
-    protection = ClusterSecurityState.of(facts)
-    remedy = f"To secure the cluster, take this step next: {protection.next_step}."
-    if protection.is_unsecured:
+    security_state = ClusterSecurityState.of(cluster_facts)
+    remedy = f"To secure the cluster, take this step next: {security_state.next_step}."
+    if security_state.is_unsecured:
         yield Symptom(
             "the cluster is unsecured: anyone who can reach it can read and change everything",
             remedy,
         )
-    elif protection.next_step:
+    elif security_state.next_step:
         yield Symptom("clients may connect without TLS", remedy)

@@ -18,25 +18,29 @@ UPLOAD_OVERDUE_MS: Final = 120_000
 
 
 def _affected_tiers_by_node(
-    facts: ClusterFacts, is_affected: Callable[[ReplicaTier], bool]
+    cluster_facts: ClusterFacts, is_affected: Callable[[ReplicaTier], bool]
 ) -> Iterator[tuple[int, str, list[ReplicaTier]]]:
     """Yield each node with tiered replicas that satisfy `is_affected`.
 
     Each item is the node's id, a phrase that names the partitions, and their tiered storage states.
     """
-    found: dict[int, dict[str, ReplicaTier]] = {}
-    for each in facts.replicas:
-        if each.tier and is_affected(each.tier):
-            found.setdefault(each.node_id, {})[f"{each.topic}/{each.partition}"] = each.tier
-    for node_id, tiers in sorted(found.items()):
-        more = f" and {format_count(len(tiers) - 1, 'other partition')}" if len(tiers) > 1 else ""
-        yield node_id, next(iter(tiers)) + more, list(tiers.values())
+    tiers_by_node: dict[int, dict[str, ReplicaTier]] = {}
+    for replica in cluster_facts.replicas:
+        if replica.tier and is_affected(replica.tier):
+            tiers_by_node.setdefault(replica.node_id, {})[
+                f"{replica.topic}/{replica.partition}"
+            ] = replica.tier
+    for node_id, tiers in sorted(tiers_by_node.items()):
+        others_suffix = (
+            f" and {format_count(len(tiers) - 1, 'other partition')}" if len(tiers) > 1 else ""
+        )
+        yield node_id, next(iter(tiers)) + others_suffix, list(tiers.values())
 
 
-def object_store_failing(facts: ClusterFacts) -> Iterator[Symptom]:
+def object_store_failing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that cannot write to the object store or read from it."""
     for node_id, names, tiers in _affected_tiers_by_node(
-        facts, lambda tier: tier.failing_ms >= FAILING_MS
+        cluster_facts, lambda tier: tier.failing_ms >= FAILING_MS
     ):
         yield Symptom(
             f"the object store has failed on node {node_id} for {format_duration(tiers[0].failing_ms)},"
@@ -47,7 +51,7 @@ def object_store_failing(facts: ClusterFacts) -> Iterator[Symptom]:
         )
 
 
-def object_store_slow(facts: ClusterFacts) -> Iterator[Symptom]:
+def object_store_slow(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes whose uploads do not keep up, or whose requests take long."""
 
     def is_slow(tier: ReplicaTier) -> bool:
@@ -55,13 +59,15 @@ def object_store_slow(facts: ClusterFacts) -> Iterator[Symptom]:
             tier.due_ms >= UPLOAD_OVERDUE_MS or tier.slow_request_ms > 0
         )
 
-    for node_id, names, tiers in _affected_tiers_by_node(facts, is_slow):
+    for node_id, names, tiers in _affected_tiers_by_node(cluster_facts, is_slow):
         signs = []
         if slow_ms := tiers[0].slow_request_ms:
             signs.append(f"a request has taken {format_duration(slow_ms)}")
-        if due_bytes := sum(each.due_bytes for each in tiers):
-            due = format_duration(max(each.due_ms for each in tiers))
-            signs.append(f"uploads have been behind for {due}, now by {format_size(due_bytes)}")
+        if due_bytes := sum(tier.due_bytes for tier in tiers):
+            delay_text = format_duration(max(tier.due_ms for tier in tiers))
+            signs.append(
+                f"uploads have been behind for {delay_text}, now by {format_size(due_bytes)}"
+            )
         yield Symptom(
             f"the object store is slow on node {node_id}, which affects {names}: {', and '.join(signs)}",
             "Check the load of the store and the network to it. Uploads are also behind for a while"

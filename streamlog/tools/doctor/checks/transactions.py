@@ -23,93 +23,122 @@ ABORTED_SHARE_MAX: Final = 0.5
 
 
 def _leaders_with_transactions(
-    facts: ClusterFacts,
+    cluster_facts: ClusterFacts,
 ) -> list[tuple[ReplicaDescription, ReplicaTransactions]]:
     """Return the partition leaders that report transactions, sorted by their oldest open transaction."""
-    found = [(r, r.transactions) for r in facts.replicas if r.transactions and r.role == "leader"]
-    return sorted(found, key=lambda each: -each[1].oldest_open_ms)
+    leaders = [
+        (replica, replica.transactions)
+        for replica in cluster_facts.replicas
+        if replica.transactions and replica.role == "leader"
+    ]
+    return sorted(
+        leaders, key=lambda leader_and_transactions: -leader_and_transactions[1].oldest_open_ms
+    )
 
 
 def _leaders_by_blocking_transaction(
-    facts: ClusterFacts,
+    cluster_facts: ClusterFacts,
 ) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
     """Group the partition leaders by the transactional id of their oldest open transaction."""
-    found: dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]] = {}
-    for replica, transactions in _leaders_with_transactions(facts):
+    leaders_by_transaction: dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]] = {}
+    for replica, transactions in _leaders_with_transactions(cluster_facts):
         if transactions.oldest_id:
-            found.setdefault(transactions.oldest_id, []).append((replica, transactions))
-    return found
+            leaders_by_transaction.setdefault(transactions.oldest_id, []).append(
+                (replica, transactions)
+            )
+    return leaders_by_transaction
 
 
 def _partition_names(leaders: Iterable[tuple[ReplicaDescription, ReplicaTransactions]]) -> str:
     return join_first_names(f"{replica.topic}/{replica.partition}" for replica, _ in leaders)
 
 
-def lagging_reader_advice(facts: ClusterFacts, topics: Iterable[str], otherwise: str) -> str:
+def lagging_reader_advice(
+    cluster_facts: ClusterFacts, topics: Iterable[str], fallback_advice: str
+) -> str:
     """Return advice to end the transaction that has long blocked readers of one of these topics.
 
-    Return `otherwise` if there is no such transaction.
+    Return `fallback_advice` if there is no such transaction.
     """
-    read = set(topics)
-    for replica, each in _leaders_with_transactions(facts):
-        if replica.topic in read and each.oldest_open_ms >= LONG_TRANSACTION_MS:
-            return f"End the transaction of {each.oldest_id}, which holds the readers up."
-    return otherwise
+    topic_names = set(topics)
+    for replica, transactions in _leaders_with_transactions(cluster_facts):
+        if replica.topic in topic_names and transactions.oldest_open_ms >= LONG_TRANSACTION_MS:
+            return f"End the transaction of {transactions.oldest_id}, which holds the readers up."
+    return fallback_advice
 
 
-def transaction_lost(facts: ClusterFacts) -> Iterator[Symptom]:
+def transaction_lost(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the transactions that are open in partitions or groups, but lost by their coordinator."""
-    for each in sorted(facts.transactions, key=lambda each: -each.open_ms):
-        if each.state == "lost":
-            counts = ((each.partition_count, "partition"), (each.group_count, "consumer group"))
-            places = " and ".join(format_count(count, noun) for count, noun in counts if count)
+    for transaction in sorted(
+        cluster_facts.transactions, key=lambda transaction: -transaction.open_ms
+    ):
+        if transaction.state == "lost":
+            counts = (
+                (transaction.partition_count, "partition"),
+                (transaction.group_count, "consumer group"),
+            )
+            participants_text = " and ".join(
+                format_count(count, noun) for count, noun in counts if count
+            )
             yield Symptom(
-                f"a transaction of {each.transactional_id} has been open in {places} for"
-                f" {format_duration(each.open_ms)}, and its coordinator has lost it",
+                f"a transaction of {transaction.transactional_id} has been open in {participants_text} for"
+                f" {format_duration(transaction.open_ms)}, and its coordinator has lost it",
                 "End it. A forced recovery causes this, and the transaction may have been committed"
                 " in other partitions, so check the application's data afterwards.",
-                command("transaction abort --lost", each.transactional_id),
+                command("transaction abort --lost", transaction.transactional_id),
             )
 
 
-def transaction_holds_readers(facts: ClusterFacts) -> Iterator[Symptom]:
+def transaction_holds_readers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the transactions that have blocked read-committed consumers for minutes."""
-    known = {each.transactional_id: each for each in facts.transactions}
-    lost = {each.transactional_id for each in facts.transactions if each.state == "lost"}
-    for name, leaders in _leaders_by_blocking_transaction(facts).items():
-        if (open_ms := leaders[0][1].oldest_open_ms) < LONG_TRANSACTION_MS or name in lost:
+    transactions_by_id = {
+        transaction.transactional_id: transaction for transaction in cluster_facts.transactions
+    }
+    lost_ids = {
+        transaction.transactional_id
+        for transaction in cluster_facts.transactions
+        if transaction.state == "lost"
+    }
+    for transactional_id, leaders in _leaders_by_blocking_transaction(cluster_facts).items():
+        if (
+            open_ms := leaders[0][1].oldest_open_ms
+        ) < LONG_TRANSACTION_MS or transactional_id in lost_ids:
             continue
         problem = (
-            f"the transaction of {name} has held up the committed readers of {_partition_names(leaders)} for"
+            f"the transaction of {transactional_id} has held up the committed readers of {_partition_names(leaders)} for"
             f" {format_duration(open_ms)}"
         )
-        if (listed := known.get(name)) is not None and listed.state != "open":
+        if (
+            transaction := transactions_by_id.get(transactional_id)
+        ) is not None and transaction.state != "open":
             yield Symptom(
-                f"{problem}, and is {listed.state}",
+                f"{problem}, and is {transaction.state}",
                 "Its outcome is decided, and it ends as soon as its coordinator reaches the leaders of"
                 " these partitions. Check the network between the nodes, and their disks.",
-                command("transaction describe", name),
+                command("transaction describe", transactional_id),
             )
             continue
-        timeout = "If its coordinator has no leader, fix that first."
-        if listed is not None:
-            left = format_duration(max(0, listed.timeout_ms - listed.open_ms))
-            timeout = f"Otherwise it times out in {left}."
+        timeout_advice = "If its coordinator has no leader, fix that first."
+        if transaction is not None:
+            remaining_time_text = format_duration(
+                max(0, transaction.timeout_ms - transaction.open_ms)
+            )
+            timeout_advice = f"Otherwise it times out in {remaining_time_text}."
         yield Symptom(
             problem,
             "Look at its producer. If that is gone or hangs, restart it with the same transactional"
-            f" id, or abort the transaction, which discards its records. {timeout}",
-            command("transaction abort", name),
+            f" id, or abort the transaction, which discards its records. {timeout_advice}",
+            command("transaction abort", transactional_id),
         )
 
 
-def aborted_transactions_near_limit(facts: ClusterFacts) -> Iterator[Symptom]:
+def aborted_transactions_near_limit(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the partitions whose cleaner does not remove aborted transactions fast enough."""
-    for replica, each in _leaders_with_transactions(facts):
-        if each.aborted_count > ABORTED_SHARE_MAX * each.aborted_limit:
+    for replica, transactions in _leaders_with_transactions(cluster_facts):
+        if transactions.aborted_count > ABORTED_SHARE_MAX * transactions.aborted_limit:
             yield Symptom(
-                f"{replica.topic}/{replica.partition} has {each.aborted_count:,} of at most"
-                f" {each.aborted_limit:,} aborted transactions",
+                f"{replica.topic}/{replica.partition} has {transactions.aborted_count:,} of at most"
+                f" {transactions.aborted_limit:,} aborted transactions",
                 "The cleaner removes their records, so find out what delays it. If it is only too slow,"
                 " raise cleaner.bytes.per.second. Also find out why producers abort so often.",
                 command("topic describe", replica.topic),

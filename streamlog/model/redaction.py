@@ -13,14 +13,14 @@ from typing import Final
 REDACTED: Final = "[redacted]"
 """The text that replaces a secret."""
 
-_URL_AFTER_SCHEME: Final = re.compile(r'(://|:\\/\\/)((?:(?!://|:\\/\\/)(?:\\\S|[^\s"]))++)')
+_URL_AFTER_SCHEME: Final = re.compile(r'(://|:\\/\\/)((?>(?!://|:\\/\\/)(?:\\\S|[^\s"]))++)')
 """Matches a URL from "://" to its end or to the next URL. JSON may escape the slashes."""
 _AUTHORITY: Final = re.compile(r"[^/?#]*")
 _HOST_AND_PORT: Final = re.compile(r"(?:\[[^\]]*\]|[^:]*)(?::[0-9]{1,5})?\\?")
 _LOGIN_WITH_SPACES: Final = re.compile(
     r"""://[^\s:/@"\[]*+:
-    (?P<password>(?:(?!://)[^\s@"])++\ (?:(?!://)[^\n@"])*+)
-    (?:@(?:(?!://)[^\s@"/])*+(?=@))*+
+    (?P<password>(?>(?!://)[^\s@"])++\ (?>(?!://)[^\n@"])*+)
+    (?>@(?>(?!://)[^\s@"/])*+(?=@))*+
     (?=@(?P<host>[\w.-]*+)(?P<port>:[0-9]++)?(?P<path>/)?)""",
     re.VERBOSE,
 )
@@ -35,7 +35,7 @@ _ORACLE_LOGIN: Final = re.compile(
     (?:\\?"[^"\n]{0,1024}+"|\\?"[^"\n@]{0,1024}+|(?:(?!jdbc:oracle:)[^\s"])*)(?=@)""",
     re.IGNORECASE | re.VERBOSE,
 )
-_WORD: Final = re.compile(r'(?:\\\S|[^\s"])++')
+_WORD: Final = re.compile(r'(?>\\\S|[^\s"])++')
 _GO_DSN_ADDRESS: Final = re.compile(r"@(?:(?:tcp[46]?|unix)?\(|/(?!/))")
 """Matches the end of the login in a DSN of Go's MySQL driver, such as `user:password@tcp(host)/db`."""
 _SECRET_NAME: Final = re.compile(
@@ -50,7 +50,7 @@ _SECRET_PARAMETER: Final = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 _PASSWORD_KEYWORD: Final = re.compile(
-    r"""((?<![\w.?&;-])(?:ssl)?password\ *=\ *)(?:'(?:\\.|[^'\\])*+'?|(?:\\.|[^\s"])++)""",
+    r"""((?<![\w.?&;-])(?:ssl)?password\ *=\ *)(?:'(?>\\.|[^'\\])*+'?|(?>\\.|[^\s"])++)""",
     re.IGNORECASE | re.VERBOSE,
 )
 

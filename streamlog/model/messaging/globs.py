@@ -12,7 +12,7 @@ from typing import Final
 
 from streamlog.model.messaging.values import to_bytes
 
-_TOKEN: Final = re.compile(rb"\[(\^?)((?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
+_TOKEN: Final = re.compile(rb"\[(\^?)((?>\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
 _CLASS_MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
 
 

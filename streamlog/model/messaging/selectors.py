@@ -28,7 +28,7 @@ LIKE_STEPS_MAX: Final = 1 << 20
 
 Expression = Callable[[Envelope], Any]
 TOKEN_PATTERN: Final = re.compile(
-    r"""'(?:[^']|'')*+'|"(?:[^"]|"")*+"|0[xX][0-9a-fA-F]+[lL]?"""
+    r"""'(?>[^']|'')*+'|"(?>[^"]|"")*+"|0[xX][0-9a-fA-F]+[lL]?"""
     r"|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?[lLfFdD]?|[\w$]+|<>|<=|>=|\S"
 )
 _CONSTANTS: Final = {"TRUE": True, "FALSE": False, "NULL": None}

@@ -40,7 +40,7 @@ SYSTEM_PROPERTIES: Final = {
 _SYSTEM_PROPERTIES_LOWER: Final = {"subject": "type"} | {
     k.lower(): v for k, v in SYSTEM_PROPERTIES.items()
 }
-_TOKEN: Final = re.compile(r"\[(?:[^]]|]])*+]|!=|" + TOKEN_PATTERN.pattern)
+_TOKEN: Final = re.compile(r"\[(?>[^]]|]])*+]|!=|" + TOKEN_PATTERN.pattern)
 
 
 def compile_sql_filter(text: str) -> Callable[[Envelope], bool]:

@@ -24,7 +24,7 @@ ARGUMENT_OVERHEAD_BYTES: Final = 48
 _LENGTH_BYTES_MAX: Final = 24
 _LENGTH_LINE: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
 _INLINE_WORD: Final = re.compile(
-    rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s++|\Z)"""
+    rb"""([^\s"']*+)(?:"((?>\\.|[^"\\])*+)"|'((?>\\'|[^'])*+)')?(?:\s++|\Z)"""
 )
 _ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
 _UNESCAPE_TABLE: Final = bytes.maketrans(b"nrtba", b"\n\r\t\b\a")

@@ -9,10 +9,10 @@ from streamlog.schemas.errors import InvalidSchema, short_repr, shorten
 
 NAME_CHARACTERS_MAX: Final = 500
 _TOKEN: Final = re.compile(
-    r"""(?:[ \t\r\n\f\v]++|//[^\n]*+|/\*.*?\*/)*+
+    r"""(?>[ \t\r\n\f\v]++|//[^\n]*+|/\*.*?\*/)*+
     (?: (?P<word>[A-Za-z_]\w*+)
       | (?P<number>(?:0[xX][0-9A-Fa-f]++|(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d++)?[fF]?)(?!\w))
-      | (?P<string>"(?:[^"\\\n\0]|\\[^\n])*+"|'(?:[^'\\\n\0]|\\[^\n])*+')
+      | (?P<string>"(?>[^"\\\n\0]|\\[^\n])*+"|'(?>[^'\\\n\0]|\\[^\n])*+')
       | (?P<symbol>[-+=;:,.(){}\[\]<>]|/(?!\*))
       | (?P<end>\Z)
       | (?P<junk>.))""",

@@ -20,7 +20,7 @@ _JSON_TOKEN: Final = re.compile(
     r'(?P<string>"(?:[^"\\]|\\.)*")(?P<name>\s*:)?|(?P<empty>\{\s*\}|\[\s*\])|(?P<open>[{\[])'
     r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
 )
-_QUOTED: Final = re.compile(r'("(?:[^"\\]|\\.)*+"?)')
+_QUOTED: Final = re.compile(r'("(?>[^"\\]|\\.)*+"?)')
 _WHITESPACE_TO_SPACES: Final = str.maketrans("\n\r\t", "   ")
 _escape_invisible: Final = partial(printable, kept="\n\t", exact=True)
 

@@ -17,7 +17,7 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.text import similar_names
 
 FILE_BYTES_MAX: Final = 8 << 20
-_STRING: Final = r'("(?:[^"\\\n]|\\.)*+"?)'
+_STRING: Final = r'("(?>[^"\\\n]|\\.)*+"?)'
 _COMMENT: Final = re.compile(_STRING + r"|//.*|/\*(?s:.*?)(?:\*/|\Z)|[\xa0\u200b]")
 _TRAILING_COMMA: Final = re.compile(_STRING + r"|,(?=\s*+[]}])")
 _DECIMAL: Final = r"([0-9]{1,15}(?:\.[0-9]+)?)"

@@ -25,10 +25,11 @@ from streamlog.protocols.amqp1.errors import (
     unsupported_error,
 )
 from streamlog.protocols.amqp1.frames import Composite, build_composite
-from streamlog.protocols.amqp1.links import Amqp1Link, NullChannelListener
+from streamlog.protocols.amqp1.links import Amqp1Link
 from streamlog.protocols.amqp1.messages import encode_message
 from streamlog.protocols.amqp1.values import DescribedValue
 from streamlog.protocols.amqp1.window import WORK_PER_FRAME, SessionWindow
+from streamlog.protocols.messaging.listeners import NullChannelListener
 from streamlog.v1.record_pb2 import Record
 
 WAITING_BYTES_MAX: Final = 1 << 20

@@ -33,18 +33,6 @@ ACCEPTED: Final = build_composite("accepted")
 _NO_RECOVERY_MESSAGE: Final = "link recovery is not supported; attach without unsettled deliveries"
 
 
-class NullChannelListener:
-    """A listener for a channel of the messaging core that ignores all confirms and deliveries."""
-
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Ignore the confirmation of published messages."""
-
-    def deliver(self, *_: Any, **__: Any) -> None:
-        """Ignore a delivery. This also serves as `on_cancelled` and `on_failed`."""
-
-    on_cancelled = on_failed = deliver
-
-
 class Amqp1Link(ABC):
     """The base class of AMQP 1.0 links.
 

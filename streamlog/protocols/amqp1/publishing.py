@@ -23,11 +23,12 @@ from streamlog.protocols.amqp1.errors import (
     unsupported_error,
 )
 from streamlog.protocols.amqp1.frames import Composite, build_composite
-from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink, NullChannelListener
+from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink
 from streamlog.protocols.amqp1.messages import DESTINATION_TYPE, TOPIC_TYPES, to_envelope_and_body
 from streamlog.protocols.amqp1.sections import ANNOTATIONS, MessageSections
 from streamlog.protocols.amqp1.transactions import Amqp1OpenTransactions
 from streamlog.protocols.amqp1.window import SessionWindow
+from streamlog.protocols.messaging.listeners import NullChannelListener
 
 
 class SessionConfirmListener(NullChannelListener):

@@ -5,6 +5,7 @@
 - `login` checks a password, a token or a certificate.
 - `output` gathers and writes what a client is sent.
 - `live` feeds the output with the messages of live subscriptions.
+- `listeners` has the listeners for channels without consumers.
 - `headers` renames a client's headers that have a reserved name.
 - `transaction` buffers messages and acknowledgements until their commit.
 - `errors` has the reasons to end a connection, and `replies` the addresses for replies.

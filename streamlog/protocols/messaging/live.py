@@ -8,26 +8,9 @@ from typing import TypeAlias
 
 from replication.wakeup import Wakeup
 from streamlog.messaging.session import DecodedMessage, LiveSubscription, MessagingSession
-from streamlog.model.errors import StreamlogError
 
 SendMessage: TypeAlias = Callable[[LiveSubscription, DecodedMessage], bool]
 """Writes a message with `ConnectionOutput.add_shared_body`, and returns that method's result."""
-
-
-class PublishOnlyListener:
-    """A listener for a channel that only publishes. It reports rejected messages to a callback."""
-
-    def __init__(self, on_refused: Callable[[range, StreamlogError], None]) -> None:
-        self._on_refused = on_refused
-
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        if refusal is not None:
-            self._on_refused(numbers, refusal)
-
-    def deliver(self, *_: object, **__: object) -> None:
-        """Do nothing, because the channel has no consumers."""
-
-    on_cancelled = on_failed = deliver
 
 
 class LiveMessageSender:

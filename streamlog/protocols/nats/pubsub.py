@@ -18,7 +18,8 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import LIVE, TOPIC
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import to_text
-from streamlog.protocols.messaging.live import LiveMessageSender, PublishOnlyListener
+from streamlog.protocols.messaging.listeners import PublishOnlyListener
+from streamlog.protocols.messaging.live import LiveMessageSender
 from streamlog.protocols.messaging.output import ConnectionOutput
 from streamlog.protocols.nats import messages
 from streamlog.protocols.nats.wire import LINE_BYTES_MAX, NatsConnectOptions, NatsError

@@ -17,7 +17,8 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.globs import compile_glob
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
-from streamlog.protocols.messaging.live import LiveMessageSender, PublishOnlyListener
+from streamlog.protocols.messaging.listeners import PublishOnlyListener
+from streamlog.protocols.messaging.live import LiveMessageSender
 from streamlog.protocols.redis.commands import (
     DeferredReply,
     RedisCommand,

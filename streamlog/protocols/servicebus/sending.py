@@ -15,8 +15,9 @@ from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of_su
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.protocols.amqp1.errors import unsupported_error
 from streamlog.protocols.amqp1.frames import Composite
-from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink, NullChannelListener
+from streamlog.protocols.amqp1.links import ACCEPTED, IncomingLink
 from streamlog.protocols.amqp1.window import Amqp1ConnectionContext, SessionWindow
+from streamlog.protocols.messaging.listeners import NullChannelListener
 from streamlog.protocols.servicebus.errors import (
     NO_TRANSACTIONS,
     not_allowed_error,

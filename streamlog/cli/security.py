@@ -5,9 +5,9 @@ from __future__ import annotations
 import getpass
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
@@ -17,10 +17,17 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 if TYPE_CHECKING:
     from streamlog.client import Security
 
+_FILE_ARGUMENT_PATTERN: Final = r"(?<!\S)(ca|cert|key|password|token)_file\b"
+
 
 def flag_name(key: str) -> str:
     """Convert the name of a TLS or login setting into its flag, such as "ca_file" into "--ca-file"."""
     return f"--{key.replace('_', '-')}"
+
+
+def variable_name(key: str) -> str:
+    """Return the environment variable of a TLS or login setting, such as STREAMLOG_CA_FILE."""
+    return f"STREAMLOG_{key.upper()}"
 
 
 def security_option(key: str, *flags: str, hidden: bool = False) -> Any:
@@ -47,9 +54,7 @@ def merge_security_settings(
     a token or a certificate, the password or token from the sources that it overrides is dropped. The
     result's keys are the argument names of `Security`.
     """
-    variables = {
-        key: environment.get(f"STREAMLOG_{key.upper()}") or None for key in SECURITY_OPTION_HELP
-    }
+    variables = {key: environment.get(variable_name(key)) or None for key in SECURITY_OPTION_HELP}
     merged_settings = dict(profile)
     for layer in map(security_options_as_text, (variables, options)):
         is_other_user = (
@@ -64,15 +69,28 @@ def merge_security_settings(
     return merged_settings
 
 
-def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
+def keys_set_by_variables(options: Mapping[str, Any], environment: Mapping[str, str]) -> list[str]:
+    """Return the TLS and login settings that have an environment variable and no option."""
+    given_options = security_options_as_text(options)
+    return [
+        key
+        for key in SECURITY_OPTION_HELP
+        if environment.get(variable_name(key)) and key not in given_options
+    ]
+
+
+def build_security(
+    texts: Mapping[str, str], *, ask: bool, from_variables: Collection[str] = ()
+) -> Security:
     """Convert the TLS and login settings from text into the client's `Security` object.
 
     With `ask`, prompt for a missing password, and read password and token files that are pipes. Raises
-    CommandFailed or typer.Abort.
+    CommandFailed or typer.Abort. An error names the settings in `from_variables` by their variables.
     """
     from streamlog.client.connections.credential_files import read_password, read_token
     from streamlog.client.security import Security, security_arguments
 
+    _check_variables_name_one_login([key for key in texts if key in from_variables])
     try:
         arguments = security_arguments(texts)
         if ask and lacks_password(texts):
@@ -87,7 +105,20 @@ def build_security(texts: Mapping[str, str], *, ask: bool) -> Security:
                 arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
         return Security(**arguments)
     except ValueError as error:
-        raise CommandFailed(replace_argument_names_with_flags(str(error)), EXIT_USAGE) from None
+        message = _replace_argument_names_with_variables(str(error), from_variables)
+        raise CommandFailed(replace_argument_names_with_flags(message), EXIT_USAGE) from None
+
+
+def _check_variables_name_one_login(keys: Collection[str]) -> None:
+    """Raise CommandFailed if the variables of these settings name both a password login and a token."""
+    password_variables = [variable_name(key) for key in ("user", "password_file") if key in keys]
+    if password_variables and "token_file" in keys:
+        raise CommandFailed(
+            "the environment has two logins, and a command uses only one; unset"
+            f" {' and '.join(password_variables)} to log in with the token, or unset"
+            f" {variable_name('token_file')} to log in with a password",
+            EXIT_USAGE,
+        )
 
 
 def lacks_password(texts: Mapping[str, str]) -> bool:
@@ -118,7 +149,15 @@ def ask_password(password_label: str, alternative_flag: str) -> str:
         raise typer.Abort from None
 
 
+def _replace_argument_names_with_variables(message: str, keys: Collection[str]) -> str:
+    """Replace the names of these settings in a client's error message with their variables."""
+    return re.sub(
+        rf"^(tls|mechanism)\b|{_FILE_ARGUMENT_PATTERN}",
+        lambda match: variable_name(match[0]) if match[0] in keys else match[0],
+        message,
+    )
+
+
 def replace_argument_names_with_flags(message: str) -> str:
     """Replace names such as `ca_file` in a client's error message with flags such as `--ca-file`."""
-    argument_pattern = r"(?<!\S)(ca|cert|key|password|token)_file\b"
-    return re.sub(argument_pattern, lambda match: flag_name(match[0]), message)
+    return re.sub(_FILE_ARGUMENT_PATTERN, lambda match: flag_name(match[0]), message)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli import profiles
-from streamlog.cli.security import build_security, merge_security_settings
+from streamlog.cli.security import build_security, keys_set_by_variables, merge_security_settings
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import PORT_MAX, split_address
 
@@ -56,7 +56,10 @@ class TargetCluster:
         if directory := options.get("node_certs_dir"):
             return replace(self, node_certs_dir=Path(directory))
         texts = merge_security_settings(options, environment, self.profile_security)
-        return replace(self, security=build_security(texts, ask=ask)) if texts else self
+        if not texts:
+            return self
+        variable_keys = keys_set_by_variables(options, environment)
+        return replace(self, security=build_security(texts, ask=ask, from_variables=variable_keys))
 
     def client_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that connect a `Client` to this cluster. Raises CommandFailed."""

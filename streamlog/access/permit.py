@@ -175,6 +175,10 @@ class UserPermit(Permit):
             resource_text = f"the topic with the id {resource}"
         elif permission.resource_type is ResourceType.MQTT_TOPIC:
             resource_text += routing_key_hint(name)
+        if action := self._rule.queue_action:
+            denial_text = f"may not {action} this queue; ask for {permission.operation.name} on"
+            if permission.resource_type is ResourceType.GROUP:
+                resource_text += ", because a queue uses the ACLs of the group with its name"
         pattern_note = ", which its pattern may match" if permission.is_pattern else ""
         return StreamlogError(
             Reason.PERMISSION_DENIED,

@@ -535,7 +535,11 @@ def with_topic_name(error: ClientError, topic: str) -> ClientError:
     """
     if not isinstance(error, PermissionDenied) or error.metadata.get("name"):
         return error
-    message = f"{error.message} ({topic!r})"
+    id_match = re.search(r"the topic with the id \d+", error.message)
+    if id_match and topic:
+        message = error.message.replace(id_match[0], f"topic {topic!r}")
+    else:
+        message = f"{error.message} ({topic!r})"
     metadata = {**error.metadata, "name": topic}
     return PermissionDenied(message, reason=error.reason, code=error.code, metadata=metadata)
 

@@ -15,6 +15,7 @@ from streamlog.cli.completion import complete_groups, complete_topics
 from streamlog.cli.options import PartitionsOption, number_option, template_fields_help
 from streamlog.cli.output import format_partition_list, print_note
 from streamlog.cli.records.decoding import DisplayDecoder, NoDecodeFlag
+from streamlog.cli.records.denials import explaining_denials
 from streamlog.cli.records.positions import group_reset_policy, parse_position_range
 from streamlog.cli.records.printer import (
     TEMPLATE_FIELDS,
@@ -27,6 +28,7 @@ from streamlog.cli.records.printer import (
 )
 from streamlog.cli.remote import command_call_policy, new_admin_client, run_command
 from streamlog.cli.target import TargetCluster
+from streamlog.model.access.entries import Operation
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.position_specs import (
     POSITION_FORMS_HELP,
@@ -160,6 +162,7 @@ def consume(
     partition_numbers = tuple(dict.fromkeys(partitions or ())) or None
     selections = [PartitionSelection(name, partition_numbers) for name in topic_names]
 
+    @explaining_denials(Operation.READ, topic="consume from")
     async def read_range() -> int:
         from streamlog.client import Consumer
         from streamlog.tools.records.consuming import RangeConsumeRun
@@ -191,6 +194,7 @@ def consume(
                 )
             return await consume_run.copy_to(sink, count)
 
+    @explaining_denials(Operation.READ, topic="consume from", group="consume in")
     async def read_as_member() -> int:
         from streamlog.client import Consumer
         from streamlog.tools.records.group_consuming import GroupConsumeRun

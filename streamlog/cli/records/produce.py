@@ -17,6 +17,7 @@ from streamlog.cli.completion import complete_topics
 from streamlog.cli.options import ID_MAX, RATE_MAX, number_option, template_fields_help
 from streamlog.cli.output import OutputFormat, OutputOption, echo, format_size, print_note
 from streamlog.cli.progress import ProgressDisplay
+from streamlog.cli.records.denials import explaining_denials
 from streamlog.cli.records.input_options import (
     ColumnsOption,
     ColumnTypesOption,
@@ -34,6 +35,7 @@ from streamlog.cli.records.report import ProduceReport
 from streamlog.cli.records.schema_options import SchemaOptions
 from streamlog.cli.remote import command_call_policy, run_command
 from streamlog.cli.target import TargetCluster
+from streamlog.model.access.entries import Operation
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.position_specs import TIME_FORMS_HELP
 from streamlog.tools.client_events import EventNoteHandler
@@ -237,6 +239,7 @@ def produce(
         sys.stderr.isatty() and not sys.stdin.isatty() and not (report and sys.stdout.isatty())
     )
 
+    @explaining_denials(Operation.WRITE, topic="produce to")
     async def work() -> None:
         from streamlog.client import Producer
         from streamlog.tools.records.producing import ProduceInterrupted, ProduceRun

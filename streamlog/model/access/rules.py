@@ -61,6 +61,10 @@ class AccessRule:
     """
     quota_kind: QuotaKind = QuotaKind.CALL
     callers: AllowedCallers = AllowedCallers.USERS
+    queue_action: str = ""
+    """The verb for a method that changes a queue, such as "create". A denial names it, because the
+    permission that these methods need, DELETE on a group resource, does not resemble them.
+    """
 
 
 _topic = partial(RequiredPermission, ResourceType.TOPIC)
@@ -76,6 +80,12 @@ _DESCRIBE = Operation.DESCRIBE
 
 def _rule_with_change_quota(*needs: RequiredPermission) -> AccessRule:
     return AccessRule(needs, quota_kind=QuotaKind.CHANGE)
+
+
+def _queue_change_rule(
+    action: str, *needs: RequiredPermission, per_entry: RequiredPermission | None = None
+) -> AccessRule:
+    return AccessRule(needs, per_entry, QuotaKind.CHANGE, queue_action=action)
 
 
 _ANYBODY = AccessRule(callers=AllowedCallers.ANYBODY)
@@ -165,19 +175,13 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "EndTransaction": AccessRule((WRITE_TRANSACTIONS,)),
     },
     "streamlog.v1.QueueService": {
-        "CreateQueue": _rule_with_change_quota(*_DEFINE_QUEUE),
-        "AlterQueue": AccessRule(
-            _DEFINE_QUEUE, per_entry_permission=_topic(_READ), quota_kind=QuotaKind.CHANGE
-        ),
-        "DeleteQueue": _rule_with_change_quota(_group(_DELETE, "queue")),
-        "PurgeQueue": _rule_with_change_quota(_group(_DELETE, "queue")),
-        "SeekQueue": AccessRule(
-            (_group(_DELETE, "queue"),),
-            per_entry_permission=_topic(_READ),
-            quota_kind=QuotaKind.CHANGE,
-        ),
-        "ResolveDeadLetters": _rule_with_change_quota(
-            _group(_DELETE, "queue"), _topic(_READ, "topic")
+        "CreateQueue": _queue_change_rule("create", *_DEFINE_QUEUE),
+        "AlterQueue": _queue_change_rule("alter", *_DEFINE_QUEUE, per_entry=_topic(_READ)),
+        "DeleteQueue": _queue_change_rule("delete", _group(_DELETE, "queue")),
+        "PurgeQueue": _queue_change_rule("purge", _group(_DELETE, "queue")),
+        "SeekQueue": _queue_change_rule("seek", _group(_DELETE, "queue"), per_entry=_topic(_READ)),
+        "ResolveDeadLetters": _queue_change_rule(
+            "resolve the dead letters of", _group(_DELETE, "queue"), _topic(_READ, "topic")
         ),
         "DescribeQueue": AccessRule((_group(_DESCRIBE, "queue"),)),
         "ListQueues": AccessRule(per_entry_permission=_group(_DESCRIBE)),

@@ -20,11 +20,15 @@ _NOTES_BY_EVENT: Final[Mapping[str, Callable[[Any], str]]] = {
     ),
     "timestamps_look_like_seconds": lambda event: (
         f"records have timestamps like {event.timestamp_ms}: are those seconds, not milliseconds?"
-        f" {_DELETED_SOON_TEXT}"
+        f" {_DELETED_SOON_TEXT}. To keep them, produce them again with timestamps in milliseconds."
+        " If --timestamp-field holds seconds, add --timestamp-format s."
     ),
     "records_expired_already": lambda event: (
         "records are older than the topic's retention"
-        f" (retention.ms is {format_quantity(event.retention_ms, 'ms')}). {_DELETED_SOON_TEXT}"
+        f" (retention.ms is {format_quantity(event.retention_ms, 'ms')}). {_DELETED_SOON_TEXT}."
+        " To keep them, raise the retention now, for example with"
+        f" 'streamlog topic alter {event.topic} --set retention.ms=unlimited'."
+        " Then produce any deleted records again."
     ),
     "field_left_out": lambda event: (
         f"a value has {event.what}, which schema {event.schema_id} does not declare;"

@@ -256,7 +256,7 @@ def test_records_that_retention_deletes_at_once(shell: Shell) -> None:
         ("@1767225600", ["have timestamps like 1767225600: are those seconds, not milliseconds?"]),
     ):
         done = shell.run("produce", "history", "--timestamp", place, stdin="x\n")
-        assert done.stderr.splitlines() == [
+        assert [line.partition(". To keep them")[0] for line in done.stderr.splitlines()] == [
             *(
                 f"note: records {cause} They are deleted soon after they are stored"
                 for cause in told

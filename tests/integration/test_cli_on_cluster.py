@@ -37,7 +37,7 @@ def test_the_life_of_a_topic(shell: Shell) -> None:
     created = shell.ok("topic", "create", "life", "-p", "2", "-c", "retention.ms=infinite")
     assert created == "created life: 2 partitions, 3 replicas\n"
     assert shell.ok("topic", "list").splitlines()[0].split() == [
-        *("topic", "partitions", "replicas", "id"),
+        *("topic", "partitions", "replicas", "id", "internal"),
     ]
     listed = {row["topic"]: row for row in json.loads(shell.ok("topic", "list", "-o", "json"))}
     assert (listed["life"]["partitions"], listed["life"]["replicas"]) == (2, 3)

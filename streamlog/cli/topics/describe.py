@@ -26,6 +26,7 @@ from streamlog.cli.places import fetch_log_bounds
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.topics.change import NO_RETENTION_NOTE
 from streamlog.cli.transactions.holds import blocking_transactions_json, find_blocking_transactions
+from streamlog.model.internal_topics import is_internal
 from streamlog.model.position_specs import TIME_FORMS_HELP
 from streamlog.model.settings.setting import format_for_display
 from streamlog.model.settings.topic import CLEANUP_POLICY, TOPIC_SETTINGS
@@ -64,7 +65,11 @@ async def list_topics(
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """List topics."""
+    """List topics.
+
+    The cluster keeps its own state in internal topics, whose names begin with two underscores. You
+    cannot write to, change or delete them.
+    """
     topics = await admin.list_topics()
     sizes_by_topic: dict[str, list[int]] = {}
     for replica in await fetch_replicas(admin) if size and topics else ():
@@ -81,6 +86,7 @@ async def list_topics(
             replica_sizes = sizes_by_topic.get(topic.name)
             row["size_bytes"] = replica_sizes and sum(replica_sizes)
             row["largest_replica_bytes"] = replica_sizes and max(replica_sizes)
+        row["internal"] = Cell(True, "yes") if is_internal(topic.name) else Cell(False, "no")
         rows.append(row)
     print_rows(rows, output, none="no topics; make one: streamlog topic create NAME")
 

@@ -309,6 +309,8 @@ def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
         elif isinstance(value, bool | int | str):
             text = format_setting_value(value)
         else:
+            if isinstance(value, float):
+                _check_fraction(path, key, value)
             raise CommandFailed(
                 f"{path}: {key} = {value!r} is not text, a whole number, true or false, or a list"
                 " of texts",
@@ -317,6 +319,17 @@ def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
         if texts.setdefault(key, text) != text:
             raise CommandFailed(f"{path}: {key} is there twice, with different values", EXIT_USAGE)
     return texts
+
+
+def _check_fraction(path: Path, key: str, value: float) -> None:
+    """Raise CommandFailed, which names the allowed values, if the key's setting refuses this number."""
+    if (setting := NODE_SETTINGS.get(resolve_renamed_key(key))) is None:
+        return
+    try:
+        setting.parse(str(value))
+    except StreamlogError as error:
+        origins = {setting.key: SettingOrigin("file", str(path))}
+        raise CommandFailed(_message_with_origin(error, origins), EXIT_USAGE) from error
 
 
 def _flatten_tables(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -77,7 +77,7 @@ def test_a_file(tmp_path: Path) -> None:
         pytest.param("node.id = " + "1" * 5_000, "is not TOML", id="digits"),
         pytest.param("node.id = 0x" + "1" * 5_000, "is not TOML", id="hexadecimal digits"),
         pytest.param("node.id = " + "[" * 5_000, "is not TOML", id="brackets"),
-        ("node.id = 1.5", "node.id = 1.5 is not text, a whole number"),
+        ("node.id = 1.5", "node.id = '1.5' is not allowed: a whole number"),
         ("controllers = [1]", "controllers = \\[1\\] is not text"),
     ],
 )

@@ -120,9 +120,9 @@ class BatchEntryCodec:
         try:
             while position < len(frames):
                 header = read_header(frames, position)
+                check_frame(frames, position, header)
                 end = position + header.frame_bytes
                 frame = frames if end - position == len(frames) else frames[position:end]
-                check_frame(frame, 0, header)
                 if header.topic_id != topic_id or header.partition != group.partition:
                     raise CorruptFrame(
                         position,

@@ -103,10 +103,11 @@ def plan_offset_reset(
 
     The new offset is the `wanted` one, clipped to the partition's start and end.
     """
-    current_offsets = committed_offsets(known)
+    partition_lags = list(known)
+    current_offsets = committed_offsets(partition_lags)
     owners = {
         (partition_lag.topic, partition_lag.partition): partition_lag.member_id or None
-        for partition_lag in known
+        for partition_lag in partition_lags
     }
     rows = []
     for topic_partition, requested_offset in wanted.items():

@@ -66,12 +66,22 @@ class Chunk(_message.Message):
     def __init__(self, part: _Optional[_Union[Part, _Mapping]] = ..., base: _Optional[int] = ..., end: _Optional[int] = ..., records: _Optional[int] = ...) -> None: ...
 
 class SavedState(_message.Message):
-    __slots__ = ("version", "pages")
+    __slots__ = ("version", "pages", "mqtt_counts")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     PAGES_FIELD_NUMBER: _ClassVar[int]
+    MQTT_COUNTS_FIELD_NUMBER: _ClassVar[int]
     version: str
     pages: _containers.RepeatedCompositeFieldContainer[Part]
-    def __init__(self, version: _Optional[str] = ..., pages: _Optional[_Iterable[_Union[Part, _Mapping]]] = ...) -> None: ...
+    mqtt_counts: MqttCounts
+    def __init__(self, version: _Optional[str] = ..., pages: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., mqtt_counts: _Optional[_Union[MqttCounts, _Mapping]] = ...) -> None: ...
+
+class MqttCounts(_message.Message):
+    __slots__ = ("sessions", "retained_messages")
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    sessions: int
+    retained_messages: int
+    def __init__(self, sessions: _Optional[int] = ..., retained_messages: _Optional[int] = ...) -> None: ...
 
 class Part(_message.Message):
     __slots__ = ("backup", "object_id", "start", "length", "crc32c")

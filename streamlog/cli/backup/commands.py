@@ -26,7 +26,7 @@ from streamlog.cli.output import (
     print_rows,
 )
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import MESSAGING_TOPIC, SESSIONS_TOPIC, is_internal
+from streamlog.model.internal_topics import is_internal
 from streamlog.tools.backup.progress import BackupProgress
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from streamlog.tools.backup.repository import BackupRepository
 
 _COLUMNS: Final = ("backup", "taken_at_ms", "kind", "topics", "records", "size_bytes")
+_MQTT_COLUMNS: Final = ("mqtt_sessions", "retained_messages")
 
 
 def list_backups(location: LocationArgument, output: OutputOption = OutputFormat.TABLE) -> None:
@@ -41,12 +42,17 @@ def list_backups(location: LocationArgument, output: OutputOption = OutputFormat
 
     The size includes the data that a backup shares with others. An 'interim' backup was made by
     --follow, and is removed a few minutes after a newer one exists.
+
+    If a backup has MQTT sessions or retained messages, two more columns count them. A backup from
+    an earlier release shows '-' there, and 'streamlog backup describe' counts them.
     """
     from streamlog.tools.backup.housekeeping import BackupCatalog
 
     with open_backup_repository(location) as repository:
         rows = list(map(asdict, asyncio.run(BackupCatalog(repository).summaries())))
-    print_rows(rows, output, none=f"there is no backup in {repository.location}", columns=_COLUMNS)
+    has_mqtt_state = any(row[column] for row in rows for column in _MQTT_COLUMNS)
+    columns = (*_COLUMNS, *(_MQTT_COLUMNS if has_mqtt_state else ()))
+    print_rows(rows, output, none=f"there is no backup in {repository.location}", columns=columns)
 
 
 def describe_backup(
@@ -78,23 +84,11 @@ async def _read_manifest_and_mqtt_counts(
     repository: BackupRepository, backup_number: int | None
 ) -> tuple[Manifest, str]:
     """Return a backup's manifest, and a phrase that counts its MQTT sessions and retained messages."""
+    from streamlog.tools.backup.mqtt_counts import fetch_mqtt_counts, format_mqtt_counts
+
     manifest = await repository.choose_manifest(backup_number)
-    sessions = set[tuple[str, ...]]()
-    retained_count = 0
-    for source, saved_state in manifest.states.items():
-        if source.partition("/")[0] in (MESSAGING_TOPIC, SESSIONS_TOPIC):
-            hub_pieces = (await repository.state(saved_state.pages, f"the state of {source}")).hub
-            saved_sessions = [
-                hub_piece.session for hub_piece in hub_pieces if hub_piece.HasField("session")
-            ]
-            sessions |= {
-                (session.vhost, session.user, session.client_id) for session in saved_sessions
-            }
-            retained_count += sum(hub_piece.HasField("retained") for hub_piece in hub_pieces)
-    counts = {"MQTT session": len(sessions), "retained message": retained_count}
-    return manifest, " and ".join(
-        format_count(count, noun, grouped=True) for noun, count in counts.items() if count
-    )
+    counts = await fetch_mqtt_counts(repository, manifest)
+    return manifest, format_mqtt_counts(counts.sessions, counts.retained_messages)
 
 
 def verify_backup(

@@ -131,6 +131,7 @@ def create_backup(
 
 def _print_backup_result(output: OutputFormat, result: SavedBackup | Exception) -> None:
     from streamlog.tools.backup.housekeeping import BackupSummary
+    from streamlog.tools.backup.mqtt_counts import format_mqtt_counts
 
     if isinstance(result, Exception):
         print_note(f"the backup is falling behind, and will be tried again: {result}")
@@ -139,8 +140,10 @@ def _print_backup_result(output: OutputFormat, result: SavedBackup | Exception) 
     if output is OutputFormat.JSON:
         echo(json_line({**asdict(summary), "written_bytes": result.written_bytes}))
     else:
+        mqtt_text = format_mqtt_counts(summary.mqtt_sessions, summary.retained_messages)
         echo(
             f"backup {summary.backup} has the cluster as of {format_utc_time(summary.taken_at_ms)}:"
             f" {format_count(summary.topics, 'topic')}, {format_count(summary.records, 'record', grouped=True)},"
-            f" {format_size(summary.size_bytes)} ({format_size(result.written_bytes)} written now)"
+            + (f" {mqtt_text}," if mqtt_text else "")
+            + f" {format_size(summary.size_bytes)} ({format_size(result.written_bytes)} written now)"
         )

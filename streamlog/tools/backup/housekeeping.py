@@ -20,6 +20,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.object_store import ObjectMissing, ObjectStore, StoreFailed
 from streamlog.model.settings.topic import DAY_MS
+from streamlog.tools.backup.mqtt_counts import stored_mqtt_counts
 from streamlog.tools.backup.repository import (
     DATA,
     BackupDamaged,
@@ -157,6 +158,10 @@ class BackupSummary:
     size_bytes: int = 0
     """The size of all data that the backup needs, including data that it shares with other backups."""
     cluster_id: str = ""
+    mqtt_sessions: int | None = None
+    """The number of MQTT sessions, or None if the manifest does not count them."""
+    retained_messages: int | None = None
+    """The number of MQTT's retained messages, or None if the manifest does not count them."""
 
     @classmethod
     def of(cls, manifest: Manifest) -> BackupSummary:
@@ -167,6 +172,7 @@ class BackupSummary:
             if not is_internal(saved_topic.topic.name)
         ]
         partitions = (partition for topic in topics for partition in topic.partitions)
+        mqtt_counts = stored_mqtt_counts(manifest)
         return cls(
             manifest.number,
             "interim" if manifest.is_interim else "regular",
@@ -175,6 +181,8 @@ class BackupSummary:
             sum(chunk.records for partition in partitions for chunk in partition.chunks),
             sum(part.length for part, _ in parts_of(manifest)),
             manifest.cluster_id,
+            None if mqtt_counts is None else mqtt_counts.sessions,
+            None if mqtt_counts is None else mqtt_counts.retained_messages,
         )
 
 

@@ -20,6 +20,7 @@ from streamlog.model.internal_topics import ERASURES_TOPIC, MAILBOXES_TOPIC
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS, TopicConfig
 from streamlog.tools.backup.calls import BackupClient, Cut
 from streamlog.tools.backup.messaging import CATALOG_SOURCE, is_stored_queue_topic
+from streamlog.tools.backup.mqtt_counts import count_mqtt_state, is_hub_source, lacks_mqtt_counts
 from streamlog.tools.backup.partition_copy import PartitionBackup, reusable_chunks
 from streamlog.tools.backup.progress import BackupProgress
 from streamlog.tools.backup.queue_hold import QueueHold, hold_queues
@@ -109,7 +110,13 @@ class BackupSaver:
         """
         for round_index in range(ROUNDS_MAX):
             self._progress.begin_phase("choosing a consistent moment")
-            known_versions = {source: state.version for source, state in base.states.items()}
+            known_versions = {
+                source: state.version
+                for source, state in base.states.items()
+                if not lacks_mqtt_counts(
+                    source, state
+                )  # Such a state is fetched again, to count it.
+            }
             cut = await self._calls.take_cut(
                 self._excluded_topic_patterns, known_versions, hold.hold_id
             )
@@ -180,6 +187,10 @@ class BackupSaver:
             state = SavedState(version=version) if source in cut.pages else base.states[source]
             for page in () if source in ("topics", _ERASURES_SOURCE) else cut.pages.get(source, ()):
                 state.pages.extend([await writer.add_state(page)] if page else [])
+            if source in cut.pages and is_hub_source(source):
+                state.mqtt_counts.CopyFrom(
+                    count_mqtt_state(map(State.FromString, cut.pages[source]))
+                )
             manifest.states[source].CopyFrom(state)
         previous_topics_by_id = {
             saved_topic.topic.topic_id: saved_topic for saved_topic in base.topics

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, Protocol
@@ -184,10 +183,7 @@ class HubClient:
 
     async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
         """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""
-        while True:
-            with suppress(StreamlogError):
-                return await self.call("TellHub", request, pb.TellResponse)
-            await asyncio.sleep(RETRY_S)
+        return await self._send_until_answered(lambda _: request)
 
     def end_stale_connection(self, connection: int) -> StreamlogError:
         """Close a connection that has lost its session, so that its client reconnects and repeats."""
@@ -205,29 +201,42 @@ class HubClient:
                 if (remaining_bytes := remaining_bytes - operation.ByteSize()) <= 0:
                     break
             self._batch_number += 1
-            response = await self._send_until_answered(batch)
+            response = await self._send_until_answered(partial(self._build_batch_request, batch))
             results = {result.index: result for result in response.results}
             for index in range(response.taken):
                 if on_result := self.pending_operations.popleft()[1]:
                     on_result(results.get(index, _EMPTY_RESULT))
         self._is_sending = False
 
+    def _build_batch_request(
+        self, batch: list[tuple[pb.Operation, float]], is_repeated: bool
+    ) -> pb.TellRequest:
+        for operation, since_ms in batch:
+            if operation.HasField("connect"):
+                operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
+            if is_repeated:
+                operation.is_repeated = True
+        return pb.TellRequest(
+            member=self._caller_identity.member,
+            batch=self._batch_number,
+            operations=[operation for operation, _ in batch],
+        )
+
     async def _send_until_answered(
-        self, batch: list[tuple[pb.Operation, float]]
+        self, build_request: Callable[[bool], pb.TellRequest]
     ) -> pb.TellResponse:
-        operations = [operation for operation, _ in batch]
+        """Send a batch until the hub answers.
+
+        `build_request` returns the request for each attempt. Its argument is true if an earlier attempt
+        may have taken effect.
+        """
+        is_repeated = False
         while True:
-            for operation, since_ms in batch:
-                if operation.HasField("connect"):
-                    operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
-            request = pb.TellRequest(
-                member=self._caller_identity.member, batch=self._batch_number, operations=operations
-            )
+            request = build_request(is_repeated)
             try:
                 return await self.call("TellHub", request, pb.TellResponse)
             except StreamlogError as error:
-                for operation in operations if error.reason.info.indefinite else ():
-                    operation.is_repeated = True
+                is_repeated |= error.reason.info.indefinite
             await asyncio.sleep(RETRY_S)
 
     async def _poll_notifications(self) -> None:

@@ -5,6 +5,7 @@ Each subpackage holds one family of commands. The programs behind the larger com
 
 - `entry` starts the program, `main` lists the commands, and `command` declares them.
 - `options` and `option_groups` let commands share options, and `places` parses `--topic`.
+- `signatures` replaces the parameters of a command, for the modules that add options to it.
 - `target` chooses the cluster, `security` resolves the TLS and login settings, and `remote` connects.
 - `profiles` reads and writes the file of saved connection settings.
 - `output` prints tables and JSON, and `escaping` makes user data safe for a terminal.

@@ -19,6 +19,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import MISSING, dataclass, fields
 from typing import Any, TypeGuard, get_type_hints
 
+from streamlog.cli.signatures import command_parameters, wrap_command
+
 
 @dataclass(frozen=True, slots=True)
 class OptionGroup:
@@ -41,22 +43,19 @@ def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
         for annotation in annotations
     ):
         return handler
-    parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
+    parameters = command_parameters(handler)
     groups = {
         name: parameter.annotation
         for name, parameter in parameters.items()
         if _is_option_group(parameter.annotation)
     }
 
-    def wrapped(**values: Any) -> Any:
+    def run(values: dict[str, Any]) -> Any:
         for name, group in groups.items():
             values[name] = _pop_option_group(group, values)
         return handler(**values)
 
-    wrapped.__doc__ = handler.__doc__
-    flat_parameters = list(_flatten_option_groups(parameters.values()))
-    wrapped.__signature__ = inspect.Signature(flat_parameters)  # type: ignore[attr-defined]
-    return wrapped
+    return wrap_command(handler, _flatten_option_groups(parameters.values()), run)
 
 
 def _is_option_group(annotation: object) -> TypeGuard[type[OptionGroup]]:

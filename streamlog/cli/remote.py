@@ -23,6 +23,7 @@ from streamlog.cli.names import (
     unknown_name_hint,
 )
 from streamlog.cli.output import print_note
+from streamlog.cli.signatures import command_parameters, wrap_command
 from streamlog.cli.target import BOOTSTRAP_VARIABLE, DEFAULT_ADDRESS, TargetCluster, resolve_target
 from streamlog.model.access.client_options import SECURITY_OPTION_HELP
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -93,13 +94,13 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
     receives the selected cluster, and `admin` receives an `Admin` for it. A command that takes `admin`
     must be a coroutine function.
     """
-    parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
+    parameters = command_parameters(handler)
     options: dict[str, Any] = dict(CONNECTION_OPTIONS)
     if "user" in parameters:
         del options["user"]
         options["login"] = _LOGIN_OPTION
 
-    def wrapped(**values: Any) -> None:
+    def run(values: dict[str, Any]) -> None:
         connection_values = {name: values.pop(name) for name in options}
         connection_values.setdefault("user", connection_values.get("login"))
         target = resolve_target(
@@ -115,23 +116,14 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
         else:
             handler(**values)
 
-    wrapped.__doc__ = handler.__doc__
-    wrapped.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
-        [
-            *(
-                parameter
-                for name, parameter in parameters.items()
-                if name not in {"admin", "target"}
-            ),
-            *(
-                inspect.Parameter(
-                    name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation
-                )
-                for name, annotation in options.items()
-            ),
-        ]
-    )
-    return wrapped
+    own_parameters = [
+        parameter for name, parameter in parameters.items() if name not in {"admin", "target"}
+    ]
+    connection_parameters = [
+        inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation)
+        for name, annotation in options.items()
+    ]
+    return wrap_command(handler, [*own_parameters, *connection_parameters], run)
 
 
 class _UnreachableAdmin:

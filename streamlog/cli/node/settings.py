@@ -12,6 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
+from streamlog.cli.signatures import command_parameters, wrap_command
 from streamlog.model.settings.node import NODE_SETTINGS
 from streamlog.model.settings.setting import (
     FORMER_KEYS,
@@ -57,20 +58,13 @@ def typer_parameters_for_settings() -> list[inspect.Parameter]:
 
 def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
     """Wrap a command so that typer sees one option per setting in place of `**settings`."""
-    command_parameters = [
+    own_parameters = [
         parameter
-        for parameter in inspect.signature(command, eval_str=True).parameters.values()
+        for parameter in command_parameters(command).values()
         if parameter.kind is not inspect.Parameter.VAR_KEYWORD
     ]
-
-    def wrapped(**values: Any) -> None:
-        command(**values)
-
-    wrapped.__doc__ = command.__doc__
-    wrapped.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
-        [*command_parameters, *typer_parameters_for_settings()]
-    )
-    return wrapped
+    parameters = [*own_parameters, *typer_parameters_for_settings()]
+    return wrap_command(command, parameters, lambda values: command(**values))
 
 
 def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:

@@ -8,6 +8,7 @@ for the error reasons, and the packages `settings`, `access` and `messaging`.
 - Records: `partitioning`, `record_filter`, `dead_letter`, `position_specs` and `time_units`.
 - Errors: `errors`, `status_details`, `command_failure` and `json_problems`.
 - Topics and their features: `internal_topics`, `purposes`, `subjects`, `schedule` and `erasure`.
+- Transactions: `staged_outcome` applies a marker to staged acknowledgements or messages.
 - Versions: `version` of the software, and `cluster_version`.
 - Network and security: `hosts`, `proxy_header`, `key_types`, `node_security` and `redaction`.
 - Limits: `shares` divides a limit among users, and `log_limit` limits log lines.

@@ -17,6 +17,7 @@ from streamlog.messaging.hub.subscriptions import HubServices, HubSubscriptions
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
+from streamlog.model.staged_outcome import StagedOutcome, staged_outcome
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import from_proto
 from streamlog.v1.error_pb2 import Error
@@ -103,10 +104,14 @@ class HubTransactions:
         Messages that an earlier transaction of the producer has staged are dropped too, because the
         marker with that transaction's outcome was lost.
         """
-        if producer_id not in self.staged or self.staged[producer_id][1].serial > serial:
+        if producer_id not in self.staged:
             return
-        _, row = self.staged.pop(producer_id)
-        if not (commit and row.serial == serial):
+        _, row = self.staged[producer_id]
+        outcome = staged_outcome(row.serial, serial, commit=commit)
+        if outcome is StagedOutcome.PENDING:
+            return
+        del self.staged[producer_id]
+        if outcome is StagedOutcome.ABORTED:
             self.delete(row)
             return
         request = pb.StageRequest.FromString(row.staged)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.staged_outcome import StagedOutcome, staged_outcome
 from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
 from streamlog.queues.core.state import (
     DEAD,
@@ -111,9 +112,10 @@ class StagedAcknowledgements:
         An earlier transaction of the same producer is treated as aborted, because the marker with its
         outcome was lost.
         """
-        if (
-            staged_acks := self.by_producer.get(producer_id)
-        ) is None or staged_acks.serial > serial:
+        if (staged_acks := self.by_producer.get(producer_id)) is None:
+            return
+        outcome = staged_outcome(staged_acks.serial, serial, commit=commit)
+        if outcome is StagedOutcome.PENDING:
             return
         queue = self._queue
         open_messages = self._queue.open_messages
@@ -121,7 +123,7 @@ class StagedAcknowledgements:
         del self.by_producer[producer_id]
         self._changed[producer_id] = b""
         for row in self._open_rows(map(range, bounds[::2], bounds[1::2])):
-            if commit and staged_acks.serial == serial:
+            if outcome is StagedOutcome.COMMITTED:
                 queue.total_increments["acknowledged"] += queue.drop_rows([row])
             elif (delivery := open_messages.delivery_of(row)).holder == IN_TRANSACTION:
                 open_messages.set_delivery(row, delivery._replace(phase=DELAYED, holder=0))

@@ -177,7 +177,7 @@ class Cluster:
         self.wait_for_topic = self.operations.wait_for_topic
         self.allocate_producer_id = self.operations.allocate_producer_id
         self.await_metadata = partial(await_metadata, node_id, view, self._peer_channels)
-        self.caught_up = self._registrar.caught_up
+        self.caught_up = view.caught_up
         self.is_partition_new_since_start = self._registrar.is_partition_new_since_start
         self.on_replicas_changed = self._replicas.add_change_listener
         self.on_replica_removed = self._replicas.add_removal_listener
@@ -262,7 +262,7 @@ class Cluster:
             self._on_joined(cluster_id)
         group = await self._metadata_replica.open(bootstrap_record)
         await self._start_metadata_and_tasks(bootstrap_record, group)
-        self._start_task(self._discovery.watch_membership_claims(self._registrar.caught_up))
+        self._start_task(self._discovery.watch_membership_claims(self.caught_up))
         if registration is None and not is_member:
             registration = await self._registrar.register(cluster_id)
         self._start_task(self._registrar.keep_registered(cluster_id, registration))
@@ -318,7 +318,6 @@ class Cluster:
         )
         self._executor.attach_runtime(runtime)
         leadership = self.leadership
-        caught_up = self._registrar.caught_up
         for work in (
             self._replicas.run(),
             run_periodically(
@@ -335,7 +334,7 @@ class Cluster:
                 lambda: RENEW_INTERVAL_MS,
             ),
             run_periodically(
-                partial(self._discovery.check_may_keep_running, caught_up),
+                partial(self._discovery.check_may_keep_running, self.caught_up),
                 lambda: CHECK_INTERVAL_MS,
             ),
             self._repairer.run(),

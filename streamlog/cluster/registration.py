@@ -72,12 +72,6 @@ class NodeRegistrar:
         self._forwarder = forwarding
         self._clock = clock
         self._problems = problems
-        self.caught_up = asyncio.Event()
-        """An event that is set when the view contains the registration of this start of the node.
-
-        From then on, a topic or node that the view lacks does not exist. Before that, the view may show
-        the cluster as it was when this node was its only member.
-        """
         self._first_group_id_since_start: int | None = None
 
     def is_partition_new_since_start(self, partition: Partition) -> bool:
@@ -174,10 +168,9 @@ class NodeRegistrar:
             registration = earlier_registration or await self.register(cluster_id)
             earlier_registration = None
             await self._view.wait_until_applied(registration.metadata_offset)
-            if not self.caught_up.is_set() and (state := self._view.state) is not None:
+            if not self._view.caught_up.is_set() and (state := self._view.state) is not None:
                 self._first_group_id_since_start = state.next_group_id
-            self._view.has_caught_up = True
-            self.caught_up.set()
+            self._view.caught_up.set()
             while (
                 refusal := superseded_process_error(
                     self._identity, self._boot_id, self._registered_node

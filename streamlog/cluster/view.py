@@ -9,7 +9,7 @@ Invariant: a lookup sees one state, and its result never changes. A later state 
 
 from __future__ import annotations
 
-from asyncio import Future, get_running_loop
+from asyncio import Event, Future, get_running_loop
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 
@@ -76,8 +76,12 @@ class ClusterView:
         """The futures that wait for the next change."""
         self._access_policy_watchers: list[Callable[[], None]] = []
         self._user_deletion_watchers: list[Callable[[Sequence[str]], None]] = []
-        self.has_caught_up = False
-        """Whether this start of the node has applied its own registration."""
+        self.caught_up = Event()
+        """An event that is set when the view contains the registration of this start of the node.
+
+        From then on, a topic or node that the view lacks does not exist. Before that, the view may show
+        the cluster as it was when this node was its only member.
+        """
         self.topic_changes = TopicChanges()
         self.addresses = NodeAddresses(self)
         self._refresh_other_nodes()
@@ -146,7 +150,9 @@ class ClusterView:
         Only a node that has not caught up since its start uses it. If all nodes have changed addresses,
         none can register its new one until a majority of the controllers have found each other.
         """
-        configured_address = None if self.has_caught_up else self._configured_addresses.get(node_id)
+        if self.caught_up.is_set():
+            return None
+        configured_address = self._configured_addresses.get(node_id)
         return None if configured_address == self.address_of(node_id) else configured_address
 
     def has_registered(self, node_id: NodeId) -> bool:

@@ -46,8 +46,6 @@ class InheritedLeases:
         self._now = now
         self._on_change = on_change
         self._reservation = dispatcher.reservation
-        self.wake_worker: Callable[[], None] | None = None
-        """A callback of the queue's `LocalWorker`, which is also called when the leases are resolved."""
         self._all_reported = Wakeup()
         self._awaited_consumers = dict(self._reservation.unreported_consumers)
 
@@ -111,8 +109,6 @@ class InheritedLeases:
             await self._wait_for_reports(POLL_S)
         self._dispatcher.release_unclaimed_messages(self._now())
         self._on_change()
-        if self.wake_worker:
-            self.wake_worker()
 
     async def _wait_for_reports(self, timeout_s: float) -> None:
         with suppress(TimeoutError):

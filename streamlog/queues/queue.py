@@ -134,7 +134,7 @@ class RunningQueue:
             self.sync_with_metadata()
             if self.workers.inherited_leases.is_unresolved:
                 self._tasks.start(
-                    self.workers.inherited_leases.run(), "leases of the former coordinator"
+                    self.workers.resolve_inherited_leases(), "leases of the former coordinator"
                 )
             while await self._run_round():
                 await self._commits.wait_for_next_round(self._next_timer_ms())

@@ -142,11 +142,17 @@ class QueueWorkers:
         """
         with self.attach_receiver(worker, "", wake):
             self._streams[worker.consumer_id] = worker
-            self._wake_local_worker = self.inherited_leases.wake_worker = wake
+            self._wake_local_worker = wake
             try:
                 yield
             finally:
-                self._wake_local_worker = self.inherited_leases.wake_worker = None
+                self._wake_local_worker = None
+
+    async def resolve_inherited_leases(self) -> None:
+        """Account for the former coordinator's leases, and then wake the queue's `LocalWorker`."""
+        await self.inherited_leases.run()
+        if self._wake_local_worker:
+            self._wake_local_worker()
 
     def join(self, receiver: QueueReceiver, *, waits: bool = True) -> None:
         """Let a receiver wait for messages."""

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from streamlog.client.connections.cluster_metadata import PartitionId
 from streamlog.client.connections.connection import NodeConnection
 from streamlog.client.connections.leader_calls import LeaderRouter
+from streamlog.client.records import TopicPartition
 from streamlog.v1.log_service_pb2 import (
     OFFSET_SPEC_EARLIEST,
     OFFSET_SPEC_LATEST,
@@ -95,22 +96,30 @@ class OffsetLookup:
         return [answers_by_partition[partition] for partition in partitions]
 
     async def records_at(
-        self, offsets: Mapping[PartitionId, int], timeout_ms: float
-    ) -> dict[PartitionId, RecordAtOffset]:
+        self,
+        ids: Mapping[TopicPartition, PartitionId],
+        offsets: Mapping[TopicPartition, int],
+        timeout_ms: float,
+    ) -> dict[TopicPartition, RecordAtOffset]:
         """Return the first record at or after each offset, for the leaders that answer in time.
 
-        Raises ClientError for a failure that a retry would not fix.
+        `offsets` must have an offset for each partition in `ids`. Raises ClientError for a failure that
+        a retry would not fix.
         """
         queries = {
             (topic_id, partition): OffsetQuery(
-                topic_id=topic_id, partition=partition, spec=OFFSET_SPEC_RECORD, offset=offset
+                topic_id=topic_id,
+                partition=partition,
+                spec=OFFSET_SPEC_RECORD,
+                offset=offsets[topic_partition],
             )
-            for (topic_id, partition), offset in offsets.items()
+            for topic_partition, (topic_id, partition) in ids.items()
         }
-        answers_by_partition = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
+        answers_by_id = await self._calls.each(queries, _list_offsets_at_leader, timeout_ms)
         return {
-            partition: _to_record_at_offset(answer)
-            for partition, answer in answers_by_partition.items()
+            topic_partition: _to_record_at_offset(answers_by_id[partition_id])
+            for topic_partition, partition_id in ids.items()
+            if partition_id in answers_by_id
         }
 
 

@@ -416,14 +416,7 @@ class StartOffsetResolver:
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
-        records_by_id = await self._offset_lookup.records_at(
-            {ids[topic_partition]: offsets[topic_partition] for topic_partition in ids}, timeout_ms
-        )
-        return {
-            topic_partition: records_by_id[partition_id]
-            for topic_partition, partition_id in ids.items()
-            if partition_id in records_by_id
-        }
+        return await self._offset_lookup.records_at(ids, offsets, timeout_ms)
 
     def on_out_of_range(self, state: PartitionFetchState, error: OffsetOutOfRange) -> None:
         """Handle an OffsetOutOfRange from a fetch, as the `below_start` or `above_end` policy says."""

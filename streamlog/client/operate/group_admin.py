@@ -364,20 +364,13 @@ class GroupAdminMethods:
             except ClientError as error:
                 if not error.retriable:
                     raise
-        records_by_id = await self._offset_lookup.records_at(
-            {
-                partition_id: committed_offsets[topic_partition].offset
-                if topic_partition in committed_offsets
-                else 0
-                for topic_partition, partition_id in ids.items()
-            },
-            LAG_TIMEOUT_MS,
-        )
-        return {
-            topic_partition: records_by_id[partition_id]
-            for topic_partition, partition_id in ids.items()
-            if partition_id in records_by_id
+        offsets = {
+            topic_partition: committed_offsets[topic_partition].offset
+            if topic_partition in committed_offsets
+            else 0
+            for topic_partition in ids
         }
+        return await self._offset_lookup.records_at(ids, offsets, LAG_TIMEOUT_MS)
 
     async def _check_offsets_in_range(
         self,

@@ -180,3 +180,14 @@ def kafka_error_code(error: StreamlogError, *, coordinator: bool = False) -> Err
     )
     code = _CODE_BY_REASON.get(reason, fallback_code)
     return _COORDINATOR_CODES.get(code, code) if coordinator else code
+
+
+def error_code_for_leader_retry(error: StreamlogError, *kept_codes: ErrorCode) -> ErrorCode:
+    """Return the Kafka error code for a client that retries only after a change of leader.
+
+    A temporary error becomes NOT_LEADER_OR_FOLLOWER, unless its code is one of `kept_codes`.
+    """
+    code = kafka_error_code(error)
+    if error.reason.info.retriable and code not in kept_codes:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+    return code

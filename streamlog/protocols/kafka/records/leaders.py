@@ -10,7 +10,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
 from streamlog.partitions.partition import LocalPartition
 from streamlog.protocols.kafka.api import KafkaNodeServices
-from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.errors import ErrorCode, error_code_for_leader_retry
 from streamlog.serving.error_mapping import to_streamlog_error
 
 _CODES_KEPT_FOR_CONSUMERS: Final = (
@@ -68,7 +68,4 @@ def consumer_error_code(
     parts.counters.count_error(method, error.reason.name)
     if by_id and error.reason is Reason.UNKNOWN_TOPIC:
         return ErrorCode.UNKNOWN_TOPIC_ID
-    code = kafka_error_code(error)
-    if error.reason.info.retriable and code not in _CODES_KEPT_FOR_CONSUMERS:
-        return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    return code
+    return error_code_for_leader_retry(error, *_CODES_KEPT_FOR_CONSUMERS)

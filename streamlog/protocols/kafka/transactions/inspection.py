@@ -11,7 +11,11 @@ from replication.raft.effects import Role
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.partition import LocalPartition
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
-from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
+from streamlog.protocols.kafka.errors import (
+    ErrorCode,
+    error_code_for_leader_retry,
+    kafka_error_code,
+)
 from streamlog.protocols.kafka.messages import describe_producers as producers
 from streamlog.protocols.kafka.messages import describe_transactions as described
 from streamlog.protocols.kafka.messages import list_transactions as listed
@@ -218,10 +222,7 @@ def _abort_error_code(error: StreamlogError) -> ErrorCode:
     Most temporary errors become NOT_LEADER_OR_FOLLOWER, because Kafka's admin client retries only after
     a change of leader.
     """
-    code = kafka_error_code(error)
-    if error.reason.info.retriable and code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    return code
+    return error_code_for_leader_retry(error, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 def _write_txn_markers_response(

@@ -132,10 +132,7 @@ class StoredRecords:
         order = self.last_cleaning_order
         history = self.history
         raft_start = self.creation.offset_at(self._start.requested_start.end)
-        if (
-            order.defines_partition_start
-            and max(order.needed_on_disk_from, history.end_offset) < raft_start
-        ):
+        if order.missing_offsets(history.end_offset, raft_start):
             group_id = self.creation.group_id
             directory = self.segments.directory
             detail = f"has no records from offset {history.end_offset} to {raft_start}"

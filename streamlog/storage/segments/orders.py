@@ -149,6 +149,12 @@ class CleaningOrder:
         """The offset from which every replica must have the records on its disk."""
         return max(self.start, self.tier_end)
 
+    def missing_offsets(self, history_end: int, log_start: int) -> range:
+        """Return the offsets that a replica needs, but has in neither its history nor its Raft log."""
+        if not self.defines_partition_start:
+            return range(0)
+        return range(max(self.needed_on_disk_from, history_end), log_start)
+
     def encode(self) -> bytes:
         """Return the serialized CleaningOrder."""
         return storage_pb2.CleaningOrder(

@@ -52,15 +52,11 @@ class ExpectedHistory:
     log_end: Position
 
     def describe_gap(self, manifest: HistoryManifest | None) -> str:
-        """Describe the offsets that are missing between the cleaned files and the Raft log, or return "".
-
-        A node applies the same rule in `StoredRecords.check_history_reaches_log`.
-        """
+        """Describe the offsets that are missing between the cleaned files and the Raft log, or return ""."""
         offset_at = self.creation.offset_at
-        start = max(self.order.needed_on_disk_from, offset_at(manifest.end) if manifest else 0)
-        end = offset_at(self.log_start)
-        if self.order.defines_partition_start and start < end:
-            return f"offsets {start} to {end - 1} are in neither the history nor the log"
+        history_end = offset_at(manifest.end) if manifest else 0
+        if gap := self.order.missing_offsets(history_end, offset_at(self.log_start)):
+            return f"offsets {gap.start} to {gap.stop - 1} are in neither the history nor the log"
         return ""
 
 

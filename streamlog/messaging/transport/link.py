@@ -21,6 +21,7 @@ from streamlog.messaging.transport.writers import (
     ProducerEpochs,
     Refusals,
     WriterResources,
+    collect_refusals,
 )
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import (
@@ -181,9 +182,7 @@ class QueueLink(BatchWriter[bytes]):
             return await super().store_stamped(records, stamp)
         self._calls_in_progress += 1
         try:
-            return await self._store_batch(records, stamp)
-        except StreamlogError as error:
-            return dict.fromkeys(range(len(records)), error)
+            return await collect_refusals(self._store_batch(records, stamp), len(records))
         finally:
             self._calls_in_progress -= 1
 

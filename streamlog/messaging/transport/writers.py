@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections import Counter, deque
-from collections.abc import Callable, Coroutine, Mapping, Sequence, Sized
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Sized
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
@@ -72,6 +72,14 @@ class BatchStamp(NamedTuple):
 def is_transient_refusal(refusal: StreamlogError) -> bool:
     """Return whether a destination that has refused a message may accept it later."""
     return bool(refusal.retry_after_ms) or refusal.reason in _TRANSIENT_REASONS
+
+
+async def collect_refusals(store: Awaitable[Refusals], record_count: int) -> Refusals:
+    """Wait until a batch is stored, and return its refusals. A StreamlogError refuses every record."""
+    try:
+        return await store
+    except StreamlogError as error:
+        return dict.fromkeys(range(record_count), error)
 
 
 def split_into_batches(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
@@ -214,10 +222,7 @@ class BatchWriter(ABC, Generic[SizedT]):
             del self._waiting_batches[: len(pending_callbacks)]
             if is_large := size_bytes > SMALL_BATCH_BYTES:
                 await self._memory_budget.take(size_bytes)
-            try:
-                refusals = await self._store_batch(batch)
-            except StreamlogError as error:
-                refusals = dict.fromkeys(range(len(batch)), error)
+            refusals = await collect_refusals(self._store_batch(batch), len(batch))
             if is_large:
                 self._memory_budget.give_back(size_bytes)
             for record_indexes, on_stored in pending_callbacks:
@@ -260,10 +265,7 @@ class TopicBatchWriter(BatchWriter[bytes]):
         return 1
 
     async def store_stamped(self, records: list[bytes], stamp: BatchStamp | None) -> Refusals:
-        try:
-            return await self._store_batch(records, stamp)
-        except StreamlogError as error:
-            return dict.fromkeys(range(len(records)), error)
+        return await collect_refusals(self._store_batch(records, stamp), len(records))
 
     async def _require_topic(self) -> Topic:
         await require_topics(self._topic_access.view, [self._topic_name])

@@ -126,7 +126,7 @@ class MessagingCore:
         self.hub_runner.background_tasks.append(partial(expire_guest_sessions, self.hub_clients))
         DeletedUserCleaner(self.hub_runner, cluster, self.hub_clients, calls, mirror)
         internal_transactions = InternalTransactions(
-            cluster.view, calls, transactions, queues.topic_access, clock
+            cluster.view, calls, transactions, queues.partition_server, clock
         )
         self.acknowledgements = QueueAcknowledgements(
             cluster.view, calls, queues.coordinators, internal_transactions

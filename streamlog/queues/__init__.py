@@ -24,6 +24,7 @@ covers (ADR 54).
 - `dead_letters` stores failed messages, and `redrive` redrives or purges them.
 - `peek` and `status` report on a queue without changing it.
 - `topic_access` reads and writes partitions on any node, and `topics` asks about whole topics.
+- `partition_server` answers the calls of `topic_access` at the leader of a partition.
 - `allowance` applies the owner's permissions and share of the node.
 - `label_secrets` hides passwords in labels.
 - `holds` keeps retention from deleting unfinished messages.

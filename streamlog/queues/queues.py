@@ -11,6 +11,7 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.queues.coordinator import QueueCoordinators
 from streamlog.queues.holds import RetentionHolds
+from streamlog.queues.partition_server import PartitionServer
 from streamlog.queues.schedule.coordinator import ScheduleCoordinators
 from streamlog.queues.schedule.service import ScheduleService
 from streamlog.queues.service import QueueService
@@ -35,6 +36,7 @@ class QueueSubsystem:
         node_id = settings.current.node_id
         view = cluster.view
         calls = data.leader_calls
+        self.partition_server = PartitionServer(data)
         self.topic_access = topic_access = TopicAccess(data, cluster)
         self.evict_topic = topic_access.evict_topic
         self.coordinators = QueueCoordinators(

@@ -1,5 +1,7 @@
 """Lets the coordinators on a node read and write partitions, whichever node leads them.
 
+The leader answers these calls in `streamlog.queues.partition_server`.
+
 Decoded batches are cached, so a record is normally read only once between its arrival and its
 delivery, even if several queues deliver it.
 
@@ -19,21 +21,14 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from sortedcontainers import SortedList
 
-from replication.errors import OffsetOutOfRange
-from replication.raft.recovery_epochs import recovery_epoch_of
-from replication.types import Offset, Term
-from replication.wakeup import Wakeup
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model import batch as format_
-from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import NODE_TRANSACTIONAL_ID_PREFIX
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_set import (
     decode_payload,
@@ -42,8 +37,6 @@ from streamlog.model.record_set import (
 from streamlog.model.sparse import end_of_consecutive_run, is_sparse, offset_deltas
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import leader_unavailable_error
-from streamlog.partitions.orders import has_holes
-from streamlog.partitions.partition import LocalPartition
 from streamlog.queues.core.state import MessageRange
 from streamlog.queues.trim_holds import TrimHolds
 from streamlog.queues.v1.leader_service_pb2 import (
@@ -60,7 +53,6 @@ from streamlog.v1.record_pb2 import Record
 CACHE_BYTES: Final = 64 << 20
 CACHE_LIFETIME_S: Final = 60.0
 """How often the cache is emptied, so that erased records leave it even without an explicit eviction."""
-READ_BYTES: Final = 128 << 10
 DECODED_BYTES_MAX: Final = 1 << 20
 """The most bytes that one read decodes. Its first batch may exceed this."""
 BATCH_OVERHEAD_BYTES: Final = 1_500
@@ -68,9 +60,7 @@ RECORD_OVERHEAD_BYTES: Final = 100
 PIECE_RECORDS_MAX: Final = 250
 """The most records in one piece of a sparse batch."""
 FENCED_PRODUCERS_MAX: Final = 10_000
-OWN_TRANSACTION_WAIT_S: Final = 1.0
-"""How long a read of a log's bounds waits for a transaction that a node runs itself."""
-_ALREADY_STORED_REASONS: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
+_NO_RECORDS: Final[Sequence[Record]] = ()
 
 
 class DecodedBatch(NamedTuple):
@@ -139,13 +129,10 @@ class TopicAccess:
     Its methods do not retry, and they raise the same errors as `PartitionLeaderCalls.call`.
     """
 
-    admit_transaction: Callable[[LocalPartition, AppendRequest], Awaitable[None]]
-    """A function that opens a request's transaction in a partition. `streamlog.transactions` sets it."""
-
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
         self._data_plane = data
         self._cluster = cluster
-        self._calls = calls = data.leader_calls
+        self._calls = data.leader_calls
         self.view = cluster.view
         self._cache: OrderedDict[tuple[int, int, int], DecodedBatch] = OrderedDict()
         """The batches, oldest first, keyed by topic id, partition and base offset."""
@@ -162,9 +149,6 @@ class TopicAccess:
         self._recoveries_seen = 0
         self._last_epoch_by_producer: dict[int, int] = {}
         """The last epoch that was issued for each producer id."""
-        calls.register("Read", ReadRequest, self._serve_read)
-        calls.register("Append", AppendRequest, self._serve_append)
-        calls.register("Trim", TrimRequest, _serve_trim)
 
     def is_deleted(self, topic_id: int) -> bool:
         """Return whether the topic was deleted, as opposed to not yet known on this node."""
@@ -408,194 +392,3 @@ class TopicAccess:
         return DecodedBatch(
             header, records, offset_deltas(header, records) if is_sparse(header) else ()
         )
-
-    # At the leader of a partition.
-
-    async def _serve_read(self, partition: LocalPartition, request: ReadRequest) -> ReadResponse:
-        epoch = recovery_epoch_of(partition.group.term)
-        if request.HasField("timestamp_ms"):
-            offset_at_time, _ = await partition.offset_for_timestamp(request.timestamp_ms)
-            response = _read_response(partition, max(offset_at_time, partition.readable_end))
-            response.offset_at_time = offset_at_time
-            return response
-        if not request.HasField("offset") or request.recovery_epoch != epoch:
-            end = await partition.last_offset()
-            if partition.open_transaction_offset is not None:
-                await _wait_for_own_transactions(partition, end)
-            return _read_response(partition, max(end, partition.start))
-        try:
-            if not await _wait_until_readable(partition, request):
-                return await self._serve_read(partition, ReadRequest())
-            frames = await self._read_frames(partition, Offset(request.offset))
-        except OffsetOutOfRange:  # Only a leader that a majority confirms may say so.
-            return await self._serve_read(partition, ReadRequest())
-        return _read_response(partition, partition.readable_end, frames)
-
-    async def _read_frames(self, partition: LocalPartition, offset: Offset) -> bytes:
-        budget = self._data_plane.fetch_budget
-        conversions = self._data_plane.conversions
-        await budget.take(READ_BYTES)
-        try:
-            stored_frames = partition.read_nowait(offset, READ_BYTES)
-            stored_frames = stored_frames or await partition.read(offset, READ_BYTES)
-            format_version = format_.FORMAT_VERSION
-            return b"".join(
-                await conversions.frames_in_format(
-                    format_version, stored_frames, offset, READ_BYTES
-                )
-            )
-        finally:
-            budget.give_back(READ_BYTES)
-
-    async def _serve_append(
-        self, partition: LocalPartition, request: AppendRequest
-    ) -> AppendResponse:
-        if not request.records.records:
-            return await _describe_earlier_attempt(partition, request)
-        if (sequence := request.sequence if request.transactional_id else None) is not None:
-            await self.admit_transaction(partition, request)
-        try:
-            await self._data_plane.appender.append_records(
-                partition, request.records, request.producer_id, request.epoch, sequence
-            )
-        except StreamlogError as error:
-            if error.reason not in _ALREADY_STORED_REASONS or sequence is not None:
-                raise
-            is_other_part = error.reason is Reason.DUPLICATE_SEQUENCE
-            if is_other_part and not _describe_last_batch(partition, request).record_count:
-                raise leader_unavailable_error(
-                    "the size of the earlier batch is no longer known"
-                ) from None
-        return _describe_last_batch(partition, request)
-
-
-def _describe_last_batch(partition: LocalPartition, request: AppendRequest) -> AppendResponse:
-    response = AppendResponse(start=partition.start, end=partition.readable_end)
-    producer = partition.log.segment_log.state.producer(request.producer_id)
-    if producer is not None and producer.epoch == request.epoch:
-        last_batch = producer.batches[-1]
-        response.base_offset, response.timestamp_ms = (
-            last_batch.base_offset,
-            last_batch.max_timestamp_ms,
-        )
-        response.record_count = last_batch.last_offset + 1 - last_batch.base_offset
-    return response
-
-
-async def _describe_earlier_attempt(
-    partition: LocalPartition, request: AppendRequest
-) -> AppendResponse:
-    """Return where an earlier attempt stored the batch with the request's producer epoch, if it did.
-
-    The answer is given only once that batch is committed, or it is certain that there is none.
-    """
-    partition.proposer.flush_producer(request.producer_id)
-    if not partition.log.segment_log.state.exact:
-        raise leader_unavailable_error("the partition's leader is still finding its producers")
-    response = _describe_last_batch(partition, request)
-    if commit_future := partition.when_position_committed(partition.log.end.end):
-        await commit_future
-    response.end = await partition.last_offset()
-    return response
-
-
-_NO_RECORDS: Final[Sequence[Record]] = ()
-
-
-async def _serve_trim(partition: LocalPartition, request: TrimRequest) -> ReadResponse:
-    return ReadResponse(start=await partition.trim(Offset(request.before), is_exact=True))
-
-
-def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) -> list[int]:
-    """Return, for each forced recovery of a partition, the offset at which it truncated the log.
-
-    Where that offset is no longer known, an earlier one is returned. `terms` has the first offset of
-    each term that the Raft log remembers. The history of a cleaned partition begins before them, at
-    `start`, and a cut may lie anywhere in it.
-    """
-    cut_offsets = []
-    for epoch in range(epochs):
-        later_term_offsets = [
-            first_offset for term, first_offset in terms if recovery_epoch_of(term) > epoch
-        ]
-        cut_offsets.append(
-            later_term_offsets[0]
-            if 0 < len(later_term_offsets) < len(terms)
-            else min([start, *later_term_offsets[:1]])
-        )
-    return cut_offsets
-
-
-def _read_response(partition: LocalPartition, end: Offset, frames: bytes = b"") -> ReadResponse:
-    log = partition.log
-    cut_offsets = list[int]()
-    if recovery_count := recovery_epoch_of(log.end.term):
-        terms = [
-            (term, partition.creation.offset_at(first_position))
-            for term, first_position in log.terms
-        ]
-        cut_offsets = recovery_cuts(terms, recovery_count, partition.start)
-    size_bytes = 0 if frames else log.size_bytes + log.remote_bytes
-    return ReadResponse(
-        start=partition.start,
-        end=end,
-        frames=frames,
-        recoveries=cut_offsets,
-        size_bytes=size_bytes,
-        has_holes=has_holes(partition.group),
-        held_at=None if frames else partition.open_transaction_offset,
-    )
-
-
-async def _wait_for_own_transactions(partition: LocalPartition, end: Offset) -> None:
-    """Wait briefly until no transaction of the messaging core blocks readers below an offset.
-
-    Such a transaction ends within milliseconds, unless something has failed. Meanwhile it would hide
-    messages of other clients that are confirmed already.
-    """
-
-    def is_free() -> bool:
-        blocking_offset = partition.open_transaction_offset
-        oldest_transaction = partition.transactions.table().oldest
-        is_own = oldest_transaction is None or oldest_transaction.transactional_id.startswith(
-            NODE_TRANSACTIONAL_ID_PREFIX
-        )
-        return blocking_offset is None or blocking_offset >= end or not is_own
-
-    with suppress(TimeoutError):
-        async with asyncio.timeout(OWN_TRANSACTION_WAIT_S):
-            await _wait_while_leading(partition, is_free)
-
-
-async def _wait_until_readable(partition: LocalPartition, request: ReadRequest) -> bool:
-    """Wait for the requested offset. Return False if the log's start first passes `known_start`."""
-    offset = Offset(request.offset)
-
-    def is_readable() -> bool:
-        return partition.has_data_at(offset) and not (
-            partition.log.orders and partition.must_wait_for_tier(offset)
-        )
-
-    def has_news() -> bool:
-        is_news = request.HasField("known_start") and partition.start > request.known_start
-        return is_readable() or (is_news and partition.group.is_established_leader)
-
-    await _wait_while_leading(partition, has_news)
-    return is_readable()
-
-
-async def _wait_while_leading(partition: LocalPartition, is_met: Callable[[], bool]) -> None:
-    wakeup = Wakeup()
-
-    def wake(_: LocalPartition) -> None:
-        wakeup.notify()
-
-    partition.watch(wake)
-    try:
-        while partition.is_leader:
-            if is_met():
-                return
-            await wakeup.wait()
-    finally:
-        partition.unwatch(wake)
-    raise leader_unavailable_error("the partition's leader is changing")

@@ -16,7 +16,7 @@ from streamlog.model.cluster_version import VERSION_WITH_QUEUE_TRANSACTIONS
 from streamlog.model.errors import StreamlogError
 from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.partitions.partition import LocalPartition
-from streamlog.queues.topic_access import TopicAccess
+from streamlog.queues.partition_server import PartitionServer
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.transactions import markers
 from streamlog.transactions.coordinator import TransactionCoordinator
@@ -42,7 +42,7 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         view: ClusterView,
         calls: PartitionLeaderCalls,
         transactions: TransactionCoordinators,
-        topic_access: TopicAccess,
+        partition_server: PartitionServer,
         clock: Clock,
     ) -> None:
         super().__init__(
@@ -52,7 +52,7 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         self._clock = clock
         self.participants = transactions.markers.participants
         self._first_seen_ms: dict[markers.StagedTransaction, float] = {}
-        topic_access.admit_transaction = self._admit_append
+        partition_server.admit_transaction = self._admit_append
         calls.register(_BEGIN, pb.BeginRequest, self._serve_begin)
         calls.register(_COMMIT, pb.Writer, self._serve_commit)
 

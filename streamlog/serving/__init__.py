@@ -5,6 +5,7 @@
 - `caller_bound` binds a service to its caller's listener and permissions.
 - `budget` bounds the memory that is held for clients.
 - `turns` lets the addresses of clients take turns at expensive work.
+- `pauses` lets the event loop run during a long iteration.
 - `duplex` runs both halves of a stream, and `results` sends results as they become ready.
 - `call_counters` counts calls for the metrics.
 - `page_tokens` splits lists into pages.

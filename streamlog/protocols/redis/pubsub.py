@@ -7,10 +7,8 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Iterable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from streamlog.messaging.session import EXACT, GLOB, DecodedMessage, LiveSubscription
 from streamlog.model.errors import StreamlogError
@@ -27,11 +25,9 @@ from streamlog.protocols.redis.commands import (
     wrong_arity_error,
 )
 from streamlog.protocols.redis.resp import NO_REPLY, RedisError, Reply, encode
+from streamlog.serving.pauses import iterate_with_pauses
 
-NAMES_PER_TURN: Final = 200
 _COMMAND_PREFIX_BY_KIND: Final = {EXACT: "", GLOB: "p"}
-
-ItemT = TypeVar("ItemT")
 
 
 class RedisSubscriptions:
@@ -80,7 +76,7 @@ async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[
     new_subscriptions = dict[bytes, LiveSubscription]()
     with state.deliveries.paused():
         try:
-            async for name in _iterate_with_pauses(names):
+            async for name in iterate_with_pauses(names):
                 if (
                     name not in new_subscriptions
                     and name not in state.subscriptions_by_kind_and_name[kind]
@@ -89,11 +85,11 @@ async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[
                         kind, _parse_channel_name(name)
                     )
         except (RedisError, StreamlogError):
-            async for subscription in _iterate_with_pauses(new_subscriptions.values()):
+            async for subscription in iterate_with_pauses(new_subscriptions.values()):
                 state.subscriber.unsubscribe(subscription)
             raise
         await state.subscriber.wait_until_announced()
-        async for name in _iterate_with_pauses(names):
+        async for name in iterate_with_pauses(names):
             if (new_subscription := new_subscriptions.pop(name, None)) is not None:
                 new_subscription.tag = _message_prefix(kind, name)
                 state.subscriptions_by_kind_and_name[kind][name] = new_subscription
@@ -116,12 +112,12 @@ async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: lis
     subscriptions_by_name = state.subscriptions_by_kind_and_name[kind]
     if not (names := names or list(subscriptions_by_name)):
         _send_subscription_confirmation(client, command_name, None)
-    async for name in _iterate_with_pauses(names):
+    async for name in iterate_with_pauses(names):
         if name in subscriptions_by_name:
             state.subscriber.unsubscribe(subscriptions_by_name[name])
     await state.subscriber.wait_until_announced()
     await state.deliveries.wait_until_sent()
-    async for name in _iterate_with_pauses(names):
+    async for name in iterate_with_pauses(names):
         if subscriptions_by_name.pop(name, None) is not None:
             client.subscription_count -= 1
         _send_subscription_confirmation(client, command_name, name)
@@ -172,7 +168,7 @@ async def _handle_pubsub_channels(client: RedisCommandContext, arguments: list[b
     counts = await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(
         EXACT
     )
-    return [name async for name in _iterate_with_pauses(counts) if matches(name)]
+    return [name async for name in iterate_with_pauses(counts) if matches(name)]
 
 
 async def _handle_pubsub_numsub(client: RedisCommandContext, names: list[bytes]) -> Reply:
@@ -180,7 +176,7 @@ async def _handle_pubsub_numsub(client: RedisCommandContext, names: list[bytes])
         EXACT
     )
     reply = list[bytes | int]()
-    async for name in _iterate_with_pauses(names):
+    async for name in iterate_with_pauses(names):
         reply += name, counts.get(_parse_channel_name(name), 0)
     return reply
 
@@ -194,13 +190,6 @@ async def _handle_pubsub_numpat(client: RedisCommandContext, _: list[bytes]) -> 
 def _parse_channel_name(word: bytes) -> str:
     check_name("channel", name := decode_utf8(word, "channel"))
     return name
-
-
-async def _iterate_with_pauses(elements: Iterable[ItemT]) -> AsyncIterator[ItemT]:
-    for element_count, element in enumerate(elements, 1):
-        if not element_count % NAMES_PER_TURN:
-            await asyncio.sleep(0)
-        yield element
 
 
 COMMANDS: Final = {

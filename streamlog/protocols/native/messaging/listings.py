@@ -35,7 +35,8 @@ from streamlog.protocols.native.messaging import problems
 from streamlog.protocols.native.messaging.changes import check_binding_endpoint_kind
 from streamlog.protocols.native.messaging.local import build_visibility_check, connection_id
 from streamlog.protocols.native.messaging.nodes import ANSWER_TIMEOUT_MS, ClusterInspector
-from streamlog.protocols.native.messaging.pages import SortKey, build_page, iterate_with_pauses
+from streamlog.protocols.native.messaging.pages import SortKey, build_page
+from streamlog.serving.pauses import iterate_with_pauses
 from streamlog.v1 import messaging_service_pb2 as pb
 
 CATALOG_WAIT_S: Final = 2.0

@@ -23,8 +23,9 @@ from streamlog.model.messaging import names
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.text import format_count
 from streamlog.partitions.leader_calls import leader_unavailable_error
-from streamlog.protocols.native.messaging.pages import SortKey, build_page, iterate_with_pauses
+from streamlog.protocols.native.messaging.pages import SortKey, build_page
 from streamlog.queues.v1.owner_pb2 import Owner
+from streamlog.serving.pauses import iterate_with_pauses
 from streamlog.v1 import messaging_service_pb2 as pb
 
 TEXT_CHARACTERS_MAX: Final = 500

@@ -26,12 +26,12 @@ from streamlog.protocols.native.messaging.local import (
 from streamlog.protocols.native.messaging.pages import (
     PAGE_SIZE_MAX,
     PageRequest,
-    iterate_with_pauses,
     parse_page_token,
     to_page_token,
 )
 from streamlog.serving.error_mapping import parse
 from streamlog.serving.page_tokens import effective_page_size
+from streamlog.serving.pauses import iterate_with_pauses
 from streamlog.v1 import messaging_service_pb2 as pb
 
 SERVICE: Final = "streamlog.messaging.v1.InspectionService"

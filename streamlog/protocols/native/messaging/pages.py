@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import json
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol, TypeVar
 
@@ -17,11 +17,10 @@ from google.protobuf.message import Message
 
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.page_tokens import decode_token, effective_page_size, encode_token
+from streamlog.serving.pauses import ITEMS_PER_TURN, iterate_with_pauses
 
 PAGE_SIZE_MAX: Final = 1_000
 PAGE_BYTES_MAX: Final = 1 << 20
-ROWS_PER_TURN: Final = 200
-"""A listing yields to the event loop after this many rows."""
 
 SortKey = tuple[str, ...]
 T = TypeVar("T")
@@ -33,17 +32,6 @@ class PageRequest(Protocol):
 
     page_size: int
     page_token: str
-
-
-async def iterate_with_pauses(rows: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over the items, and yield to the event loop after every ROWS_PER_TURN of them.
-
-    This iterates over a copy, because other tasks may change the collection meanwhile.
-    """
-    for row_count, row in enumerate(list(rows), 1):
-        if not row_count % ROWS_PER_TURN:
-            await asyncio.sleep(0)
-        yield row
 
 
 def to_page_token(key: SortKey) -> str:
@@ -81,6 +69,6 @@ async def build_page(
         if (summary := describe(row_value)) is not None:
             page.append(summary)
             remaining_bytes -= summary.ByteSize()
-        if not len(remaining_rows) % ROWS_PER_TURN:
+        if not len(remaining_rows) % ITEMS_PER_TURN:
             await asyncio.sleep(0)
     return page, to_page_token(last_listed_key) if remaining_rows else ""

@@ -14,7 +14,6 @@ from consumer_groups.coordinator.draft import (
     check_member_epoch,
     require_group,
     require_member,
-    resolve_subscribers,
 )
 from consumer_groups.coordinator.state import CoordinatorState, Group, Member, Rebalance
 from consumer_groups.patterns import compile_pattern
@@ -26,7 +25,6 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
     TopicCatalog,
-    TopicId,
     TopicPartition,
     TopicView,
 )
@@ -272,14 +270,6 @@ def describe_group(state: CoordinatorState, name: GroupName) -> GroupDetails:
         group.rebalances,
         group.empty_since_ms,
         group.protocol_type,
-    )
-
-
-def subscribers_of_topic(group: Group, topic_id: TopicId) -> tuple[MemberId, ...]:
-    """Return the members that subscribe to a topic, in the order in which they joined."""
-    subscribers = resolve_subscribers(group, group.members_in_join_order())
-    return tuple(
-        subscriber.member_id for subscriber in subscribers if topic_id in subscriber.topics
     )
 
 

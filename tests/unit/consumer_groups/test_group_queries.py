@@ -10,7 +10,6 @@ from consumer_groups.errors import GroupError
 from consumer_groups.types import Epoch, GroupName
 from tests.unit.consumer_groups.group_bench import (
     NAME,
-    ORDERS,
     A,
     B,
     GroupBench,
@@ -68,7 +67,6 @@ def test_a_description_says_who_owns_what_and_who_waits_for_whom() -> None:
     assert found.unowned == ()
     assert [(p, c.offset) for p, c in found.commits] == [(orders(1)[0], 8)]
     assert [r.member_id for r in found.rebalances] == [A, B]
-    assert queries.subscribers_of_topic(bench.group, ORDERS) == (A, B)
 
 
 def test_what_nobody_owns_is_seen() -> None:

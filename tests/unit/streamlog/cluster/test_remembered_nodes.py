@@ -101,7 +101,7 @@ def test_nodes_find_each_other_after_all_addresses_have_changed() -> None:
             world.cluster.start(node)
         world.run(30.0)
         world.fabric.unblock_all()
-        world.wait(lambda: all(world.parts(n).cluster.view.has_caught_up for n in moved), 30.0)
+        world.wait(lambda: all(world.parts(n).cluster.view.caught_up.is_set() for n in moved), 30.0)
         view = world.parts(1).cluster.view
         world.wait(lambda: {each.node_id: each.address for each in view.nodes()} == moved)
         world.dispose()
@@ -271,5 +271,5 @@ def test_a_configured_address_is_tried_only_until_the_node_has_registered() -> N
     view.update(registered(ONE, TWO, FOUR), Position(5))
     assert view.addresses.fallback_address_of(TWO) == "configured-2:1"
     assert view.addresses.fallback_address_of(FOUR) is None
-    view.has_caught_up = True
+    view.caught_up.set()
     assert view.addresses.fallback_address_of(TWO) is None

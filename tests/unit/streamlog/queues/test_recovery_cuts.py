@@ -1,7 +1,7 @@
 """A queue goes back at least as far as a forced recovery has cut its topic."""
 
 from replication.types import Term
-from streamlog.queues.topic_access import recovery_cuts
+from streamlog.queues.partition_server import recovery_cuts
 
 EPOCH = 1 << 32
 

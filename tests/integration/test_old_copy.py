@@ -105,7 +105,7 @@ def test_the_next_node_may_die_when_the_operator_is_told_so(cluster: Cluster) ->
 
 
 @pytest.mark.exhaustive
-def test_a_node_that_hears_of_it_late_begins_anew(cluster: Cluster) -> None:
+def test_a_node_that_hears_of_it_late_starts_over(cluster: Cluster) -> None:
     """The others do not answer while it starts. They tell it before anything else when they do, and
     its process starts once more by itself."""
     cluster.start()

@@ -68,7 +68,7 @@ def test_idle_groups_run_no_code() -> None:
     cluster.close()
 
 
-def test_a_killed_nodes_groups_are_led_anew_within_two_seconds() -> None:
+def test_a_killed_nodes_groups_have_new_leaders_within_two_seconds() -> None:
     """600 groups: all leaders of the killed node are replaced in 2 s, by both survivors, and the
     leaders that lived keep their terms. Then no group runs code for the dead node."""
     cluster = Cluster(3, seed=5)

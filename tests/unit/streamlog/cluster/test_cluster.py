@@ -778,7 +778,7 @@ def test_what_a_crash_left_undone_is_done_after_the_restart(world: World) -> Non
     assert not again.cluster.lost_replicas
 
 
-def test_lost_data_is_not_made_anew(world: World) -> None:
+def test_lost_data_is_not_recreated(world: World) -> None:
     """A replica that was here and is gone does not come back under its id: the metadata is asked
     for another, of a new id; others are untouched."""
     nodes = world.three()

@@ -21,6 +21,7 @@ from replication.types import (
 from streamlog.cluster.local_state import LocalStateFile
 from streamlog.cluster.metadata.state import BootstrapRecord
 from streamlog.storage import identity
+from streamlog.storage.disk_space import RESERVE_PATH
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.identity import DataDirectoryIdentity
 from tests.support.simulated.store_harness import (
@@ -98,8 +99,8 @@ def _lone() -> GroupCreation:
 
 
 def export(disk: SimDisk, directory: Path) -> Path:
-    """Write the disk's files into a directory."""
+    """Write the disk's files into a directory. The reserve, which is 256 MiB of zeros, stays empty."""
     for path in disk.files():
         (directory / path).parent.mkdir(parents=True, exist_ok=True)
-        (directory / path).write_bytes(disk.content(path))
+        (directory / path).write_bytes(b"" if path == RESERVE_PATH else disk.content(path))
     return directory

@@ -16,11 +16,10 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-import typer.main
 from typer.testing import CliRunner
 
-from streamlog.cli.main import build
 from streamlog.tools.doctor import Finding, checks
+from tests.support.command_trees import command_tree
 from tests.support.processes.cli_shell import Shell
 
 ROOT = Path(__file__).parents[2]
@@ -135,7 +134,7 @@ def commands_in(text: str) -> list[str]:
     found = []
     for mention in re.findall(r"streamlog((?: [a-z][a-z-]*)+)", text):
         words, path = mention.split(), []
-        command: Any = typer.main.get_command(build(words[:1]))
+        command: Any = command_tree(words[0])
         while hasattr(command, "commands"):
             path.append(words.pop(0))
             command = command.commands[path[-1]]

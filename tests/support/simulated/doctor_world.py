@@ -8,14 +8,13 @@ import shlex
 from typing import Any
 from unittest import mock
 
-from typer.testing import CliRunner
-
 from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
-from streamlog.cli import main, remote
+from streamlog.cli import remote
 from streamlog.cli.target import TargetCluster
 from streamlog.client import Client
 from streamlog.tools.doctor import Finding, diagnose
+from tests.support.command_trees import command_tree, invoke_command
 from tests.support.simulated.node_world import NodeWorld
 
 
@@ -72,7 +71,7 @@ class DoctorWorld(NodeWorld):
             mock.patch.object(remote, "_check_reachable", mock.AsyncMock()),
             mock.patch.object(TargetCluster, "client_arguments", return_value=self.connection),
         ):
-            done = CliRunner().invoke(main.build(words[:1]), words, catch_exceptions=False)
+            done = invoke_command(command_tree(*words[:1]), words, catch_exceptions=False)
         assert done.exit_code == exit_code, done.output
         return done.output
 

@@ -4,17 +4,16 @@ import json
 import os
 import shutil
 import ssl
-from contextlib import suppress
+from contextlib import chdir, suppress
 from datetime import timedelta
 from itertools import count, product
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
-from streamlog.cli.main import build
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.certs import authority, directory, files
+from tests.support.command_trees import command_tree, invoke_command
 
 ROOT = Path("certs")
 NODE = ROOT / "node-1"
@@ -23,7 +22,7 @@ STEPS = ("trust", "reissue", "drop")
 
 
 def certs(line):
-    return CliRunner().invoke(build(["certs"]), f"certs {line}", catch_exceptions=False)
+    return invoke_command(command_tree("certs"), f"certs {line}", catch_exceptions=False)
 
 
 def contents():
@@ -52,10 +51,18 @@ def talk(*roots):
         handshake(one / "node-1/peer", other / "node-1/peer", "peer-ca.crt")
 
 
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    with chdir(folder := tmp_path_factory.mktemp("original")):
+        assert certs(INIT).exit_code == 0
+    return folder / ROOT
+
+
 @pytest.fixture(autouse=True)
-def made(tmp_path, monkeypatch):
+def made(original, tmp_path, monkeypatch):
+    """Give the test its own copy of the files, with their permissions."""
     monkeypatch.chdir(tmp_path)
-    assert certs(INIT).exit_code == 0
+    shutil.copytree(original, ROOT, symlinks=True)
 
 
 def test_certificates_name_their_holders():

@@ -6,16 +6,17 @@ import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
+from pprint import pformat
 from typing import Any
 
 import pytest
-import typer.main
 
-from streamlog.cli.main import build
+from streamlog.cli.main import USAGE_ERROR
+from tests.support.command_trees import command_tree
 from tests.support.processes.forked_commands import run_forked
 
 ROOT = Path(__file__).parents[4]
-APPLICATION: Any = typer.main.get_command(build())
+APPLICATION = command_tree()
 
 
 def leaves(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
@@ -79,51 +80,74 @@ def examples_of(command: Any) -> list[str]:
     return [line for line in lines if "streamlog " in line]
 
 
-@pytest.mark.parametrize("path", COMMANDS)
-def test_a_command_explains_itself(path: tuple[str, ...]) -> None:
+def option_names(command: Any) -> set[str]:
+    return {name for parameter in command.params for name in parameter.opts}
+
+
+def test_a_command_explains_itself() -> None:
     """A first sentence that a list of commands shows whole, a text for each option, examples."""
-    command = COMMANDS[path]
-    first = command.get_short_help_str(limit=200)
-    assert first
-    assert len(first) <= 60, first
-    for parameter in command.params:
-        assert parameter.name == "help" or parameter.help, parameter.name
-    assert examples_of(command)
+    faults: list[tuple[object, ...]] = []
+    for path, command in COMMANDS.items():
+        summary = command.get_short_help_str(limit=200)
+        if not 0 < len(summary) <= 60:
+            faults.append((path, "the summary is missing or too long", summary))
+        faults += [
+            (path, "an option has no help", parameter.name)
+            for parameter in command.params
+            if parameter.name != "help" and not parameter.help
+        ]
+        if not examples_of(command):
+            faults.append((path, "there is no example"))
+    assert not faults, pformat(faults)
 
 
-@pytest.mark.parametrize("path", COMMANDS)
-def test_its_examples_parse(path: tuple[str, ...]) -> None:
+def test_its_examples_parse() -> None:
     """They are of this command, and no option in them is wrong."""
-    for line in examples_of(COMMANDS[path]):
-        arguments = shlex.split(re.split(r" < | \| grep", line.rpartition("| ")[2])[0])
-        assert arguments[0] == "streamlog"
-        assert tuple(arguments[1 : len(path) + 1]) == path
-        COMMANDS[path].make_context("x", arguments[len(path) + 1 :])
+    faults = []
+    for path, command in COMMANDS.items():
+        for line in examples_of(command):
+            arguments = shlex.split(re.split(r" < | \| grep", line.rpartition("| ")[2])[0])
+            if arguments[: len(path) + 1] != ["streamlog", *path]:
+                faults.append((path, line, "it runs another command"))
+                continue
+            try:
+                command.make_context("x", arguments[len(path) + 1 :])
+            except USAGE_ERROR as error:
+                faults.append((path, line, str(error)))
+    assert not faults, pformat(faults)
 
 
-@pytest.mark.parametrize("path", [path for path in COMMANDS if path not in RUN_UNTIL_STOPPED])
-def test_programs_can_read_what_it_prints(path: tuple[str, ...]) -> None:
+def test_programs_can_read_what_it_prints() -> None:
     """-o json, everywhere under that name."""
-    shown = COMMANDS[path].make_context("x", [], resilient_parsing=True).get_help()
-    assert re.search(r"-o, --output <[a-z|-]*json[a-z|-]*>", shown), shown
+    paths_without_json = [
+        path
+        for path, command in COMMANDS.items()
+        if path not in RUN_UNTIL_STOPPED
+        and not re.search(
+            r"-o, --output <[a-z|-]*json[a-z|-]*>",
+            command.make_context("x", [], resilient_parsing=True).get_help(),
+        )
+    ]
+    assert not paths_without_json, pformat(paths_without_json)
 
 
-@pytest.mark.parametrize("path", COMMANDS)
-def test_nothing_is_destroyed_unasked(path: tuple[str, ...]) -> None:
+def test_nothing_is_destroyed_unasked() -> None:
     """What can not be undone can be tried first, and asks unless it is told not to."""
-    options = {name for each in COMMANDS[path].params for name in each.opts}
-    if path in DESTROY:
-        assert {"--yes", "--dry-run"} <= options
-    elif "--yes" in options:
-        assert path in {("profile", "delete"), ("queue", "alter"), ("topic", "alter"), *PLANS}
+    asking = {path for path, command in COMMANDS.items() if "--yes" in option_names(command)}
+    trying = {path for path, command in COMMANDS.items() if "--dry-run" in option_names(command)}
+    assert DESTROY - (asking & trying) == set()
+    others = {("profile", "delete"), ("queue", "alter"), ("topic", "alter"), *PLANS}
+    assert asking - DESTROY - others == set()
 
 
-@pytest.mark.parametrize("path", COMMANDS)
-def test_whoever_talks_to_a_cluster_takes_its_name(path: tuple[str, ...]) -> None:
+def test_whoever_talks_to_a_cluster_takes_its_name() -> None:
     """--bootstrap and --profile go together; a node's own --bootstrap is another thing."""
-    options = {name for each in COMMANDS[path].params for name in each.opts}
-    of_a_node = path[0] in {"server", "config", "profile"}
-    assert ("--profile" in options) == ("--bootstrap" in options and not of_a_node)
+    with_profile = {path for path in COMMANDS if "--profile" in option_names(COMMANDS[path])}
+    assert with_profile == {
+        path
+        for path, command in COMMANDS.items()
+        if "--bootstrap" in option_names(command) and path[0] not in {"server", "config", "profile"}
+    }
 
 
 @pytest.mark.long

@@ -4,12 +4,11 @@ import json
 import shutil
 
 import pytest
-from typer.testing import CliRunner
 
 from jepsen_like.sim.ports.scheduler import silence
-from streamlog.cli.main import build
 from streamlog.model.command_failure import CommandFailed
 from streamlog.tools.log_inspection.finding import FETCH_FROM_REPLICAS_ADVICE, ONLY_HISTORY_ADVICE
+from tests.support.command_trees import command_tree, invoke_command
 from tests.support.simulated.compacted_world import CompactedWorld
 from tests.support.simulated.data_directories import export
 
@@ -64,7 +63,7 @@ def copy(tmp_path):
 
 def run(*words):
     """Return the output and the error of a command."""
-    done = CliRunner().invoke(build(["log"]), ["log", *map(str, words)])
+    done = invoke_command(command_tree("log"), ["log", *map(str, words)])
     if done.exception is not None and not isinstance(done.exception, CommandFailed):
         raise done.exception
     return done.stdout, str(done.exception or "")

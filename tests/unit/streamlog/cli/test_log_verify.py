@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from jepsen_like.sim.ports.disk import SimDisk
-from streamlog.cli.main import build
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.storage.journal.frame import (
     BLOCK_BYTES,
@@ -32,6 +31,7 @@ from streamlog.tools.log_inspection.finding import (
     ONLY_COPY_ADVICE,
     REPLACE_NODE_ADVICE,
 )
+from tests.support.command_trees import command_tree
 from tests.support.simulated.data_directories import export, lived_node, name_node
 from tests.support.simulated.store_harness import LATENCY, ModelGroup, StoreLife, run
 from tests.support.tiers import tiered
@@ -79,7 +79,9 @@ def verify(capsys: pytest.CaptureFixture[str], *paths: Path) -> tuple[int, dict[
     """Exit code and report."""
     code = 0
     try:
-        build(["log"])(["log", "verify", *map(str, paths), "-o", "json"], standalone_mode=False)
+        command_tree("log")(
+            ["log", "verify", *map(str, paths), "-o", "json"], standalone_mode=False
+        )
     except CommandFailed as failure:
         code = failure.exit_code
     return code, json.loads(capsys.readouterr().out or "{}")
@@ -550,7 +552,7 @@ def test_a_table_for_people(
     directory = copy(stopped)
     (directory / LOG / base(21)).unlink()
     with pytest.raises(CommandFailed, match=r"1 of .* findings reports damage"):
-        build(["log"])(["log", "verify", str(directory)], standalone_mode=False)
+        command_tree("log")(["log", "verify", str(directory)], standalone_mode=False)
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "what", "verdict", "next"]
     assert base(21) in lines[-2]
@@ -568,7 +570,7 @@ def test_a_running_node_is_left_alone(
         fcntl.flock(lock, fcntl.LOCK_EX)
         for path in (directory, directory.parent):
             with pytest.raises(CommandFailed, match=r"a node runs .*process 4711.*Stop it") as told:
-                build(["log"])(["log", "verify", str(path)], standalone_mode=False)
+                command_tree("log")(["log", "verify", str(path)], standalone_mode=False)
             assert told.value.exit_code == EXIT_USAGE
     code, report = verify(capsys, directory.parent)
     assert code == 0
@@ -579,7 +581,7 @@ def test_a_wrong_directory(tmp_path: Path) -> None:
     """It is said what was expected."""
     (tmp_path / "holiday.jpg").write_bytes(b"jpg")
     with pytest.raises(CommandFailed, match=r"node\.identity, cluster\.state, journal/") as told:
-        build(["log"])(["log", "verify", str(tmp_path)], standalone_mode=False)
+        command_tree("log")(["log", "verify", str(tmp_path)], standalone_mode=False)
     assert told.value.exit_code == EXIT_USAGE
 
 

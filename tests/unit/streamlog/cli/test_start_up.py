@@ -8,6 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from streamlog.cli import main
+from tests.support.command_trees import command_tree, invoke_command
 
 LIST_MODULES = "import atexit, sys; atexit.register(lambda: print(*sys.modules))\n"
 RUN = "from streamlog.cli.entry import main; main()"
@@ -62,9 +63,9 @@ def test_a_class_of_the_client_does_not_import_the_others(name: str, unwanted: s
     "line", ["--help", "--help topic", "topc", "topic", "topic lst", "-- topic list --help"]
 )
 def test_help_and_suggestions_are_those_of_the_whole_application(line: str) -> None:
-    whole, reduced = main.build(), main.build()
+    reduced = main.build()
     main._drop_unused_options(reduced, line.split())
-    assert CliRunner().invoke(reduced, line).output == CliRunner().invoke(whole, line).output
+    assert CliRunner().invoke(reduced, line).output == invoke_command(command_tree(), line).output
 
 
 def test_completion_knows_the_options() -> None:

@@ -6,9 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import typer
 
-from streamlog.cli.main import build
 from streamlog.client import (
     ClusterDescription,
     ConfigValue,
@@ -30,6 +28,7 @@ from streamlog.model.node_security import NodeSecurity
 from streamlog.tools.doctor import Severity
 from streamlog.tools.doctor.checks import CHECKS, run_checks
 from streamlog.tools.doctor.facts import ClusterFacts
+from tests.support.command_trees import command_tree
 from tests.support.fakes.described_group import COMMITTED_AT_MS, described, member, partition
 
 NOW_MS = COMMITTED_AT_MS + 3_600_000
@@ -44,7 +43,7 @@ def found(**changes):
     findings = run_checks(replace(WELL, **changes))
     for each in filter(lambda finding: finding.command, findings):
         _, *words = shlex.split(each.command)
-        command = typer.main.get_command(build(words[:1]))
+        command = command_tree(words[0])
         while hasattr(command, "commands"):
             command = command.commands[words.pop(0)]
         command.make_context("streamlog", words)

@@ -1,5 +1,7 @@
 """A compacted topic on whole nodes in virtual time."""
 
+from typing import Any
+
 from jepsen_like.sim.numbering import new_topics_with
 from replication.types import Offset
 from streamlog.model.batch import iterate_frames
@@ -13,6 +15,8 @@ EAGER = {
     "delete.retention.ms": "1h",
 }
 """Everything is compacted within a few seconds."""
+RARE_HEARTBEATS: dict[str, Any] = {"heartbeat_interval_ms": 1_000, "election_timeout_ms": 5_000}
+"""These node settings make virtual time cheap, for tests without a failover."""
 
 
 class CompactedWorld(QueueWorld):

@@ -13,7 +13,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions import cleaner
 from streamlog.storage.group import cleaning
 from streamlog.storage.history.history_copy import OutgoingHistory
-from tests.support.simulated.compacted_world import CompactedWorld
+from tests.support.simulated.compacted_world import RARE_HEARTBEATS, CompactedWorld
 from tests.support.tiers import tiered
 
 NOT_COMPACTED = {"cleanup.policy": "delete", "max.compaction.lag.ms": None}
@@ -88,7 +88,9 @@ def test_more_keys_than_fit_into_memory_take_several_passes(make_world):
 
 
 def test_nothing_is_compacted_before_a_segment_is_closed_or_within_the_minimum_lag(make_world):
-    world = make_world({"max.compaction.lag.ms": None, "min.compaction.lag.ms": "1m"})
+    world = make_world(
+        {"max.compaction.lag.ms": None, "min.compaction.lag.ms": "1m"}, **RARE_HEARTBEATS
+    )
     written = fill(world, batches=1)
     world.run(120)
     written += fill(world)

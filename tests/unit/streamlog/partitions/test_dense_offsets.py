@@ -12,6 +12,7 @@ from streamlog.model.batch import iterate_frames
 from streamlog.tools.log_inspection.current_files import FileToDump
 from streamlog.tools.log_inspection.dump import dump_file
 from streamlog.tools.log_inspection.log_files import LogCheck
+from tests.support.simulated.compacted_world import RARE_HEARTBEATS
 from tests.support.simulated.data_directories import export
 from tests.support.simulated.queue_world import QueueWorld, values
 
@@ -21,9 +22,11 @@ KEEP = {"retention.ms": "-1"}
 class World(QueueWorld):
     """The topic "d" has these slot bits, and "t" has none."""
 
-    def __init__(self, slot_bits=12, nodes=1, config=KEEP):
+    def __init__(self, slot_bits=12, nodes=1, config=KEEP, **settings):
+        if nodes == 1:
+            settings |= RARE_HEARTBEATS
         with new_topics_with(0):
-            super().__init__(nodes=nodes)
+            super().__init__(nodes=nodes, **settings)
         with new_topics_with(slot_bits):
             made = self.call("CreateTopic", self.admin, name="d", partition_count=1, config=config)
         self.topic_id = made.topic.topic_id
@@ -152,7 +155,7 @@ def test_a_new_leader_knows_the_offsets_of_record_ids(make_world):
 
 
 def test_a_queue_counts_exactly_and_holds_retention_at_its_offset(make_world):
-    world = make_world(config={"retention.ms": "2m", "segment.ms": "10s"})
+    world = make_world(config={"retention.ms": "2m", "segment.ms": "10s"}, retention_check_ms=5_000)
     world.create(bindings=[{"topic": "d"}], hold_retention="true", lease_ms="1h")
     for number in range(3):
         world.store(b"%d" % number)

@@ -29,6 +29,7 @@ from streamlog.transactions import admin_service, machine
 from streamlog.transactions.inspection import TransactionInspector
 from streamlog.transactions.markers import TransactionMarkers
 from tests.support.doctor_commands import proves
+from tests.support.simulated.compacted_world import RARE_HEARTBEATS
 from tests.support.simulated.data_directories import export
 from tests.support.simulated.doctor_world import DoctorWorld
 from tests.support.simulated.transaction_world import TransactionWorld
@@ -211,7 +212,7 @@ def test_a_forced_recovery_loses_transactions_and_the_abort_clears_them(make_wor
     moves.append(PartitionAssignment("__transactions", 0, (2, 3, 4)))
     world.complete(operator.set_controllers([1]))
     world.complete(operator.move_partitions(moves, force=True))
-    world.run(20)
+    world.run(10)
     world.stop(2)
     world.run(5)
     running(world)
@@ -219,7 +220,7 @@ def test_a_forced_recovery_loses_transactions_and_the_abort_clears_them(make_wor
     world.put((b"k", b"plain"))
     world.stop(3, 4)
     world.start(2)
-    world.run(20)
+    world.run(10)
 
     async def recover():
         network = SimNetwork(world.fabric, "operator", world.loop, node_id=9)
@@ -230,7 +231,7 @@ def test_a_forced_recovery_loses_transactions_and_the_abort_clears_them(make_wor
             )
 
     world.complete(recover())
-    world.run(10)
+    world.run(5)
     assert (states(world), world.values()) == ({"p": "lost", "only-offsets": "lost"}, [])
     assert "open transaction" in world.refusal("streamlog group delete g --yes")
     first, second = world.findings()
@@ -333,7 +334,8 @@ def test_a_partition_near_its_limit_of_aborted_transactions_is_shown(make_world,
     assert world.metrics()["transactions_aborted_used_ratio"] == 0.75
 
 
-def test_a_group_is_not_blamed_for_a_transaction(world, monkeypatch):
+def test_a_group_is_not_blamed_for_a_transaction(make_world, monkeypatch):
+    world = make_world(**RARE_HEARTBEATS)
     monkeypatch.setattr(stalls, "STUCK_MS", 5_000)
     monkeypatch.setattr(stalls, "RESTART_GRACE_MS", 1_000)
     world.put((b"k", b"read"))
@@ -359,7 +361,8 @@ def test_a_group_is_not_blamed_for_a_transaction(world, monkeypatch):
     world.complete(consumer.__aexit__(None, None, None))
 
 
-def test_a_queue_is_not_blamed_for_a_transaction(world):
+def test_a_queue_is_not_blamed_for_a_transaction(make_world):
+    world = make_world(**RARE_HEARTBEATS)
     world.create(bindings=[{"topic": "c"}])
     world.configure(retention_ms=100_000)
     assert running(world, "aborted").abort() == OK
@@ -483,7 +486,7 @@ def test_acls_on_transactional_ids(world):
 
 
 def test_the_files_of_a_log_with_transactions_are_dumped_and_verified(make_world, tmp_path):
-    world = make_world()
+    world = make_world(**RARE_HEARTBEATS)
     producer = world.producer(timeout_ms=HOUR_MS)
     for commit in (True, False, None):  # Segments end inside the transactions.
         producer.write(*(random.Random(number).randbytes(9_000) for number in range(3)))

@@ -26,6 +26,7 @@ from streamlog.protocols.kafka.messages.offset_fetch import (
 )
 from streamlog.transactions import machine
 from tests.support.kafka_batches import batch, read_batches
+from tests.support.simulated.compacted_world import RARE_HEARTBEATS
 from tests.support.simulated.transaction_world import Producer
 
 OK, FENCED = ErrorCode.NONE, ErrorCode.PRODUCER_FENCED
@@ -320,11 +321,12 @@ def test_the_last_epoch_is_followed_by_a_new_producer_id(world, monkeypatch):
     assert world.values() == [b"a", b"b", b"c"]
 
 
-def test_an_unused_id_expires_and_one_with_an_open_transaction_does_not(make_world):
-    world = make_world(transactional_id_expiration_ms=60_000)
+def test_an_unused_id_expires_and_one_with_an_open_transaction_does_not(make_world, monkeypatch):
+    monkeypatch.setattr("streamlog.transactions.coordinator.EXPIRE_CHECK_MS", 10_000)
+    world = make_world(transactional_id_expiration_ms=60_000, **RARE_HEARTBEATS)
     idle, busy = world.producer("idle"), world.producer("busy", timeout_ms=3_600_000)
     busy.write(b"a")
-    world.run(700)
+    world.run(80)
     assert (idle.add("c"), busy.commit()) == (ErrorCode.INVALID_PRODUCER_ID_MAPPING, OK)
     assert (idle.init(), idle.identity[1]) == (OK, 0)
 

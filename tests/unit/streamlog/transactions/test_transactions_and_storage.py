@@ -34,7 +34,9 @@ def test_open_and_aborted_transactions_survive_a_power_cut(make_world, slot_bits
         values = [random.Random(number).randbytes(9_000), b"%d" % number]  # Segments fill up.
         producer.write(*values)
         if number % 3 == 2:
-            world.run(40)  # A checkpoint saves the states of the segments.
+            world.run(2)
+            for node in world.up():  # A checkpoint saves the states of the segments.
+                world.at(node, world.parts(node).store.checkpoint_now())
             world.restart()
             assert everywhere(world) == committed
         commit = number % 2 == 0
@@ -64,10 +66,10 @@ def test_a_new_coordinator_sends_the_markers_that_are_missing(make_world, monkey
 
 def test_a_new_coordinator_keeps_the_timeout(make_world):
     world = make_world(nodes=3)
-    world.producer(timeout_ms=30_000).write(b"slow")
-    world.run(20)
+    world.producer(timeout_ms=9_000).write(b"slow")
+    world.run(6)
     world.stop(world.leader_of("__transactions"))
-    world.run(13)
+    world.run(5)
     assert world.replica(world.leader()).open_transaction_offset is None
 
 

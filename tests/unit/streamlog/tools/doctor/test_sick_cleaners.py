@@ -26,18 +26,17 @@ def world_of(cluster_of):
     return lambda nodes=1, **settings: cluster_of(nodes, retention_check_ms=500, **settings)
 
 
-def fill(world, topic="orders", count=200, keys=1_000_000, size=300):
+def fill(world, topic="orders", count=200, keys=1_000_000, size=300, batch_records=20):
     rng = random.Random(1)
 
     async def work():
         async with world.client.producer() as producer:
-            for first in range(0, count, 20):
-                sent = [
-                    producer.send(topic, rng.randbytes(size), key=b"%d" % (number % keys))
-                    for number in range(first, first + 20)
+            for first in range(0, count, batch_records):
+                records = [
+                    (b"%d" % (number % keys), rng.randbytes(size))
+                    for number in range(first, first + batch_records)
                 ]
-                for each in sent:
-                    await each
+                await producer.append_batch(topic, 0, records)
 
     world.complete(work())
 
@@ -88,10 +87,10 @@ def test_only_a_cleaned_topic_shows_its_cleaning(world_of):
 def test_a_slow_cleaner_is_behind_with_the_replicas_that_wait_for_it(world_of):
     world = world_of(cleaner_bytes_per_second=SLOW)
     world.complete(world.admin.create_topic("later", partitions=1, config=EAGER))
-    fill(world, size=5_000)
+    fill(world, size=5_000, batch_records=1)
     compact(world)
     world.run(2)
-    fill(world, "later", count=20)
+    fill(world, "later", count=20, batch_records=1)
     first, second = world.finds("cleaner_behind", "cleaner_behind")
     assert re.match(
         r"the cleaning of orders/0 on node 1 has been due for .* MiB uncl", first.problem

@@ -12,7 +12,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-import pytest
 import typer.main
 
 from contract.pages.commands import leaves
@@ -20,6 +19,7 @@ from jepsen_like.planted.bugs import BUGS, PATCHES
 from streamlog.cli.main import build
 from streamlog.node.metrics.catalog import SECTIONS
 from streamlog.tools.testing import plugin
+from tests.support.cases import for_each
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
@@ -36,7 +36,6 @@ PAGES = sorted(
         ),
     ]
 )
-APPLICATION: Any = typer.main.get_command(build())
 METRICS = {metric.name for _, metrics in SECTIONS for metric in metrics}
 
 
@@ -46,21 +45,25 @@ def name_of(page: Path) -> str:
 
 
 @cache
+def prose(page: Path) -> str:
+    """Return the page's text without its code blocks."""
+    return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
+
+
+@cache
 def anchors(page: Path) -> set[str]:
     """Of the page's headings, as renderers make them."""
     found = set()
-    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
-    for heading in re.findall(r"^#+ (.*)$", text, re.MULTILINE):
+    for heading in re.findall(r"^#+ (.*)$", prose(page), re.MULTILINE):
         plain = re.sub(r"[^\w\- ]", "", heading.lower())
         found.add(plain.replace(" ", "-"))
     return found
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
+@for_each(PAGES, name_of)
 def test_links_lead_somewhere(page: Path) -> None:
     """Each relative link names a file or folder of the project, and its anchor a heading there."""
-    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
-    for target in re.findall(r"\]\(([^)\s]+)\)", text):
+    for target in re.findall(r"\]\(([^)\s]+)\)", prose(page)):
         if "://" in target or target.startswith("mailto:"):
             continue
         path, _, anchor = target.partition("#")
@@ -90,11 +93,10 @@ def test_every_page_is_in_the_index() -> None:
 
 def words(page: Path) -> Iterator[str]:
     """What stands between backticks, outside of blocks."""
-    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.DOTALL | re.MULTILINE)
-    yield from re.findall(r"`([^`\n]+)`", text)
+    yield from re.findall(r"`([^`\n]+)`", prose(page))
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
+@for_each(PAGES, name_of)
 def test_metrics_exist(page: Path) -> None:
     """What looks like a metric is one, or a part of one."""
     for name in re.findall(r"\bstreamlog_[a-z_]+\b", page.read_text()):
@@ -139,7 +141,7 @@ def test_every_rule_names_bugs_and_tests_that_exist() -> None:
     assert planted == {path.stem for path in PATCHES.glob("*.patch")}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
+@for_each(PAGES, name_of)
 def test_paths_and_tests_exist(page: Path) -> None:
     """`folder/file` and `folder/file.py::name`, wherever they are named."""
     tops = "tests|streamlog|replication|jepsen_like|docs|deploy|examples|proto|benchmarks"
@@ -172,7 +174,8 @@ def command_words() -> list[tuple[str, str]]:
 
 def test_commands_in_sentences_exist() -> None:
     """`streamlog x y --z` is a command with that option, wherever it is named."""
-    known = {path.removeprefix("streamlog "): each for path, each in leaves(APPLICATION)}
+    application: Any = typer.main.get_command(build())
+    known = {path.removeprefix("streamlog "): leaf for path, leaf in leaves(application)}
     groups = {path.partition(" ")[0] for path in known} | {""}
     for page, word in command_words():
         parts = word.split()[1:]

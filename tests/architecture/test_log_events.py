@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-import pytest
-
-from tests.support.source import mentioning, tree_of
+from tests.support.cases import for_each
+from tests.support.source import mentioning, nodes_of, text_of
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "reference" / "log-events.md"
@@ -39,9 +38,9 @@ def is_logger(node: ast.expr) -> bool:
     return isinstance(node, ast.Name) and node.id in LOGGERS
 
 
-def log_calls(tree: ast.AST) -> Iterator[tuple[str, ast.Call]]:
+def log_calls(nodes: Iterable[ast.AST]) -> Iterator[tuple[str, ast.Call]]:
     """Level and call of everything that is logged."""
-    for node in ast.walk(tree):
+    for node in nodes:
         if (
             isinstance(node, ast.Call)
             and isinstance(node.func, ast.Attribute)
@@ -55,7 +54,7 @@ def logged() -> dict[str, set[str]]:
     """Levels by event."""
     found: dict[str, set[str]] = {}
     for path in mentioning(SOURCES, *(rf"\.{method}\(" for method in LEVELS)):
-        for level, call in log_calls(tree_of(path)):
+        for level, call in log_calls(nodes_of(path)):
             event = call.args[0] if call.args else None
             if isinstance(event, ast.Constant):
                 found.setdefault(str(event.value), set()).add(level)
@@ -74,13 +73,13 @@ def test_every_event_is_documented_with_its_level() -> None:
     assert logged() == documented()
 
 
-@pytest.mark.parametrize(
-    "path", [p for p in SOURCES if "getLogger" in p.read_text()], ids=lambda p: p.stem
-)
+@for_each(SOURCES)
 def test_an_event_is_a_name_with_values(path: Path) -> None:
     """The message is a name in snake case, never a sentence with values in it; values go by names
     that nothing else has."""
-    for _, call in log_calls(tree_of(path)):
+    if "getLogger" not in text_of(path):
+        return
+    for _, call in log_calls(nodes_of(path)):
         where = f"line {call.lineno}"
         assert len(call.args) == 1, f"{where}: values belong into extra"
         event = call.args[0]
@@ -102,5 +101,5 @@ def test_the_test_sees_what_it_must() -> None:
     code = (
         'import logging\n_LOG.info("a_name", 1)\nlogging.getLogger("x").error(f"{y}")\n_LOG.warn()'
     )
-    calls = list(log_calls(ast.parse(code)))
+    calls = list(log_calls(ast.walk(ast.parse(code))))
     assert [(level, len(call.args)) for level, call in calls] == [("info", 2), ("error", 1)]

@@ -9,9 +9,8 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
-from tests.support.source import nodes_of, tree_of
+from tests.support.cases import for_each
+from tests.support.source import nodes_of
 
 ROOT = Path(__file__).parents[2]
 
@@ -85,6 +84,7 @@ WORLD = {
 ONLY_IN_NODES = {"asyncio", "logging"}
 WORLD_CALLS = {"open", "input", "print", "exec", "eval"}
 WORLD_ATTRIBUTES = {"run_in_executor", "to_thread", "now", "utcnow", "today", "TaskGroup"}
+LOOPS = (ast.For, ast.comprehension)
 
 
 def modules(packages: tuple[str, ...]) -> list[Path]:
@@ -100,9 +100,9 @@ def modules(packages: tuple[str, ...]) -> list[Path]:
 SIMULATED = sorted(set(modules(NODE_PACKAGES)) - set(modules(("streamlog/node/process",))))
 
 
-def imported(tree: ast.Module) -> Iterator[str]:
+def imported(path: Path) -> Iterator[str]:
     """Top-level names of everything the module imports."""
-    for node in ast.walk(tree):
+    for node in nodes_of(path):
         if isinstance(node, ast.Import):
             yield from (alias.name.split(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
@@ -115,20 +115,16 @@ def name_of(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
-@pytest.mark.parametrize(
-    "path", [*modules(PURE_PACKAGES), *(ROOT / each for each in PURE_MODULES)], ids=name_of
-)
+@for_each([*modules(PURE_PACKAGES), *(ROOT / name for name in PURE_MODULES)], name_of)
 def test_pure_packages_import_no_world(path: Path) -> None:
     """Nothing pure can even name a clock, a file, a loop or a logger."""
-    tree = tree_of(path)
-    assert sorted(set(imported(tree)) & (WORLD | ONLY_IN_NODES)) == []
+    assert sorted(set(imported(path)) & (WORLD | ONLY_IN_NODES)) == []
 
 
-@pytest.mark.parametrize("path", SIMULATED, ids=name_of)
+@for_each(SIMULATED, name_of)
 def test_node_code_uses_ports(path: Path) -> None:
     """Threads, executors, files, sockets, clocks and randomness exist behind the ports only."""
-    tree = tree_of(path)
-    assert sorted(set(imported(tree)) & WORLD) == []
+    assert sorted(set(imported(path)) & WORLD) == []
     for node in nodes_of(path):
         if isinstance(node, ast.Call):
             function = node.func
@@ -138,11 +134,11 @@ def test_node_code_uses_ports(path: Path) -> None:
                 assert function.attr not in WORLD_ATTRIBUTES, f"line {node.lineno}"
 
 
-@pytest.mark.parametrize("path", SIMULATED, ids=name_of)
+@for_each(SIMULATED, name_of)
 def test_node_code_never_iterates_a_set(path: Path) -> None:
     """The order of a set is not the same in the next run: sort it, or use a dict."""
     for node in nodes_of(path):
-        loops = [node.iter] if isinstance(node, ast.For | ast.comprehension) else []
+        loops = [node.iter] if isinstance(node, LOOPS) else []
         for iterable in loops:
             is_set = isinstance(iterable, ast.Set | ast.SetComp) or (
                 isinstance(iterable, ast.Call)

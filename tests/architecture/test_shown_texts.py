@@ -17,10 +17,9 @@ from streamlog.client import sync
 from tests.support.source import mentioning, nodes_of
 
 ROOT = Path(__file__).parents[2]
-PAGE = re.compile(
-    r"[\w-]+\.md\b|\b(README|ARCHITECTURE|CONTRIBUTING)\b"
-    r"|(?<![\w./-])(docs|examples|deploy|benchmarks|proto|tests)/"
-)
+FILES = ("README", "ARCHITECTURE", "CONTRIBUTING")
+FOLDERS = ("docs/", "examples/", "deploy/", "benchmarks/", "proto/", "tests/")
+PAGE = re.compile(rf"[\w-]\.md\b|\b({'|'.join(FILES)})\b|(?<![\w./-])({'|'.join(FOLDERS)})")
 MAKE_PAGES = re.compile(r"model/errors\.py$")
 """Their texts become pages of docs, beside those that they name."""
 SHOWN = [
@@ -34,7 +33,7 @@ SHOWN = [
 def test_messages_name_no_file_of_the_repository() -> None:
     """Errors, log events, metrics, help of options: every text that is no docstring."""
     named = []
-    for path in mentioning(SHOWN, PAGE.pattern):
+    for path in mentioning(SHOWN, r"\.md", *FILES, *FOLDERS):
         docstrings = {id(node.value) for node in nodes_of(path) if isinstance(node, ast.Expr)}
         named += [
             f"{path.relative_to(ROOT)}:{node.lineno}: {node.value}"

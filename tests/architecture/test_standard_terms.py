@@ -4,7 +4,7 @@ import ast
 import re
 from pathlib import Path
 
-from tests.support.source import tree_of
+from tests.support.source import nodes_of, text_of
 
 ROOT = Path(__file__).parents[2]
 HOME_MADE = re.compile(
@@ -18,8 +18,8 @@ def test_no_text_of_a_node_or_a_command_has_a_home_made_word():
         f"{path.relative_to(ROOT)}:{node.lineno}: {word[0]}"
         for package in ("streamlog", "replication", "consumer_groups")
         for path in sorted((ROOT / package).rglob("*.py"))
-        if HOME_MADE.search(path.read_text())
-        for node in ast.walk(tree_of(path))
+        if HOME_MADE.search(text_of(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.Constant)
         and isinstance(node.value, str)
         and (word := HOME_MADE.search(node.value))

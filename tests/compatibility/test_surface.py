@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from contract.pages.commands import leaves
 from streamlog.cli.main import build
 from streamlog.model.settings.setting import resolve_renamed_key
 from tests.compatibility.surface import SETTINGS, Facts, breaks, of_signature, surface
+from tests.support.cases import for_each
 
 pytestmark = pytest.mark.quick
 
@@ -26,18 +28,24 @@ SURFACES = {
     commit: {subject: Facts(*facts) for subject, facts in recorded["surface"].items()}
     for commit, recorded in RECORDED.items()
 }
-COMMANDS: dict[str, Any] = dict(leaves(typer.main.get_command(build())))
 
 NO_BREAKS = {
     "streamlog dev: no more: default of --nodes is 3": "it is, but for a directory that has others",
 }
 """What looks like a break and is none, with the reason."""
 
+current_surface = cache(surface)
+
+
+@cache
+def commands() -> dict[str, Any]:
+    return dict(leaves(typer.main.get_command(build())))
+
 
 @pytest.mark.parametrize("commit", RECORDED)
 def test_nothing_is_missing(commit: str) -> None:
     """Names, arguments, their defaults and places, commands, options, settings, metrics, events."""
-    missed = [each for each in breaks(SURFACES[commit], surface()) if each not in NO_BREAKS]
+    missed = [each for each in breaks(SURFACES[commit], current_surface()) if each not in NO_BREAKS]
     assert not missed, "\n".join(missed)
 
 
@@ -50,17 +58,15 @@ def test_settings_take_the_values_they_took(commit: str) -> None:
             settings[resolve_renamed_key(key)].parse(str(value))
 
 
-@pytest.mark.parametrize(
-    ("commit", "path"),
-    [
-        (commit, path)
-        for commit in SURFACES
-        for path in SURFACES[commit]
-        if path.startswith("streamlog ")
-    ],
+@for_each(
+    (commit, path)
+    for commit in SURFACES
+    for path in SURFACES[commit]
+    if path.startswith("streamlog ")
 )
-def test_commands_are_parsed(commit: str, path: str) -> None:
+def test_commands_are_parsed(case: tuple[str, str]) -> None:
     """With each option by each of its names."""
+    commit, path = case
     words: dict[str, list[str]] = {}
     for fact in SURFACES[commit][path].offers:
         name, _, told = fact.partition(" takes ")
@@ -79,7 +85,7 @@ def test_commands_are_parsed(commit: str, path: str) -> None:
         for name, option in words.items()
         for word in (option[1:] if name.startswith("argument ") else option)
     ]
-    COMMANDS[path].make_context(path, typed)
+    commands()[path].make_context(path, typed)
 
 
 def before(topic: str, value: int = 1, *, key: str = "") -> None: ...

@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from types import UnionType
@@ -22,6 +23,7 @@ from contract import mapping, mapping_table
 from contract.mapping_table import MAPPED, ZEROS, Mapped
 from replication.types import Replica
 from streamlog.cluster.metadata.state import MetadataState
+from tests.support.cases import for_each
 
 DERIVED = (Group, MetadataState)
 """Some of their fields follow from the others: tests of snapshots compare them."""
@@ -48,6 +50,7 @@ def functions(file: str, value: Any) -> tuple[Any, Any]:
     return getattr(module, f"{name}_to_proto"), getattr(module, f"{name}_from_proto")
 
 
+@cache
 def values(of: Any, without: str = "") -> st.SearchStrategy[Any]:
     """Values of an annotation."""
     parts = get_args(of)
@@ -85,7 +88,7 @@ def test_values_come_back_from_their_messages(file: str, pair: Mapped, data: st.
     assert to_proto(again).SerializeToString() == encoded
 
 
-@pytest.mark.parametrize("text", RECORDED)
+@for_each(RECORDED)
 def test_messages_have_the_bytes_that_they_had(text: str) -> None:
     """They are on disks, and other versions send them."""
     file, encoded = RECORDED[text]

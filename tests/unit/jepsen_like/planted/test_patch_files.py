@@ -29,6 +29,7 @@ from jepsen_like.planted.patch import (
     parse_patch,
 )
 from jepsen_like.planted.search import ordinal
+from tests.support.cases import for_each
 
 ROOT = Path(__file__).parents[4]
 DIFF = """\
@@ -178,7 +179,7 @@ def test_git_makes_the_same_of_the_patch_files(tmp_path: Path) -> None:
         assert copy.read_text(encoding="utf-8") == bug.planted(source), bug.name
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=[bug.name for bug in BUGS])
+@for_each(BUGS, lambda bug: bug.name)
 def test_a_patched_module_is_still_python(bug: PlantedBug) -> None:
     """A bug that is a syntax error would be caught by anything."""
     source = (ROOT / bug.patch.path).read_text(encoding="utf-8")

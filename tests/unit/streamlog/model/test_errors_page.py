@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -12,7 +12,8 @@ from contract.pages.errors import CODE_NAMES, render
 from streamlog.client.errors import error_from_proto
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import to_proto
-from tests.support.source import mentioning, tree_of
+from tests.support.cases import for_each
+from tests.support.source import mentioning, nodes_of, tree_of
 
 ROOT = Path(__file__).parents[4]
 PAGE = ROOT / "docs" / "reference" / "errors.md"
@@ -24,9 +25,9 @@ NODE_SOURCES = [
 GROUP_SOURCES = sorted((ROOT / "consumer_groups").rglob("*.py"))
 
 
-def reasons_named(tree: ast.AST) -> Iterator[str]:
+def reasons_named(nodes: Iterable[ast.AST]) -> Iterator[str]:
     """`Reason.X` anywhere in the code."""
-    for node in ast.walk(tree):
+    for node in nodes:
         if (
             isinstance(node, ast.Attribute)
             and isinstance(node.value, ast.Name)
@@ -46,7 +47,7 @@ def metadata_given(tree: ast.AST) -> Iterator[tuple[str, str]]:
             and node.args
         ):
             continue
-        for reason in reasons_named(ast.Module(body=[ast.Expr(node.args[0])], type_ignores=[])):
+        for reason in reasons_named(ast.walk(node.args[0])):
             if len(node.args) > 3:
                 yield reason, "partitions"
             for argument in (inner for each in node.args for inner in ast.walk(each)):
@@ -68,7 +69,7 @@ def test_the_page_is_what_the_table_says() -> None:
 def test_every_reason_in_the_code_is_in_the_table_and_the_other_way_round() -> None:
     """A name that the table lacks would fail only when it is raised; one nobody raises misleads."""
     sources = mentioning([*NODE_SOURCES, *GROUP_SOURCES], r"Reason\.")
-    used = {name for path in sources for name in reasons_named(tree_of(path))} - {
+    used = {name for path in sources for name in reasons_named(nodes_of(path))} - {
         "name",
         "info",
     }
@@ -84,7 +85,7 @@ def test_documented_metadata_is_what_the_code_gives() -> None:
     assert given == {(reason.name, key) for reason in Reason for key in reason.info.metadata}
 
 
-@pytest.mark.parametrize("reason", Reason)
+@for_each(Reason, lambda reason: reason.name)
 def test_a_reason_is_complete(reason: Reason) -> None:
     """Code with a name, sentences that end, and the client sees the same flags."""
     info = reason.info

@@ -16,6 +16,7 @@ from streamlog.storage.identity import (
     mark_stopped,
 )
 from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_sealed, write_sealed
+from tests.support.cases import for_each
 from tests.support.simulated.store_harness import run
 
 
@@ -99,7 +100,7 @@ def test_unclean_stop_is_noticed() -> None:
     run(work())
 
 
-@pytest.mark.parametrize("seed", range(50))
+@for_each(range(50))
 def test_sealed_file_is_old_or_new_after_a_crash(seed: int) -> None:
     """Whatever a power cut leaves of a replacement: the old content or the new one."""
     rng = random.Random(seed)

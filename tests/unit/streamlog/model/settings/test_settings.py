@@ -13,6 +13,7 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.quantity import format_quantity, parse_quantity
 from streamlog.model.settings.setting import IntegerSetting, Setting, field_name_of
 from streamlog.model.settings.topic import TOPIC_SETTINGS, TopicConfig
+from tests.support.cases import for_each
 
 
 def test_each_field_declares_the_setting_of_its_name() -> None:
@@ -24,7 +25,7 @@ def test_each_field_declares_the_setting_of_its_name() -> None:
             assert setting.documentation.endswith(".")
 
 
-@pytest.mark.parametrize("setting", [*TOPIC_SETTINGS.values(), *NODE_SETTINGS.values()])
+@for_each([*TOPIC_SETTINGS.values(), *NODE_SETTINGS.values()], lambda setting: setting.key)
 def test_defaults_are_allowed_and_survive_formatting(setting: Setting[Any]) -> None:
     """Each default lies in its own range, and its text reads back."""
     assert setting.parse(setting.format(setting.default)) == setting.default

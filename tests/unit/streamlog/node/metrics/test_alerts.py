@@ -14,6 +14,7 @@ from contract.pages.dashboard import dashboard
 from contract.pages.monitoring import files
 from streamlog.model.errors import Reason
 from streamlog.node.metrics.catalog import METRICS, MetricKind
+from tests.support.cases import for_each
 
 ROOT = Path(__file__).parents[5]
 MONITORING = ROOT / "deploy" / "monitoring"
@@ -277,8 +278,7 @@ def test_the_files_are_current(path, text):
     assert (ROOT / path).read_text() == text
 
 
-@pytest.mark.parametrize(
-    "query",
+@for_each(
     [alert.expression for alert in BY_NAME.values()]
     + [target["expr"] + target["legendFormat"] for target in TARGETS],
 )

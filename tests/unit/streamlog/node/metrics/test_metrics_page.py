@@ -8,8 +8,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from contract.pages.metrics import render
 from streamlog.node.metrics.catalog import (
     METRICS,
@@ -19,6 +17,7 @@ from streamlog.node.metrics.catalog import (
     MetricKind,
 )
 from tests.architecture import test_shown_texts, test_standard_terms
+from tests.support.cases import for_each
 
 ROOT = Path(__file__).parents[5]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"
@@ -43,7 +42,7 @@ def test_every_metric_is_filled_and_everything_that_is_filled_is_a_metric() -> N
     assert len(METRICS) == sum(len(metrics) for _, metrics in SECTIONS)
 
 
-@pytest.mark.parametrize("metric", METRICS.values(), ids=lambda metric: metric.name)
+@for_each(METRICS.values(), lambda metric: metric.name)
 def test_a_metric_is_named_and_explained(metric: MetricInfo) -> None:
     """Prometheus' conventions, sentences that end, and labels whose values are bounded."""
     assert re.fullmatch(r"streamlog(_[a-z]+)+", metric.name)

@@ -21,6 +21,7 @@ from streamlog.storage.journal.frame import (
 )
 from streamlog.storage.journal.journal import Journal, JournalSettings, PendingFrame
 from streamlog.storage.journal.scan import JournalFileReader, JournalGap, JournalScan
+from tests.support.cases import for_each
 from tests.support.simulated.store_harness import run
 
 JOURNAL_ID = 0xABCDEF
@@ -249,7 +250,7 @@ def test_full_disk_keeps_the_journal_that_there_is() -> None:
     run(work())
 
 
-@pytest.mark.parametrize("seed", range(60))
+@for_each(range(60))
 def test_crash_leaves_what_was_durable_and_a_prefix(seed: int) -> None:
     """Whatever the power cut tears: every durable frame is found, then a prefix of the rest, and
     a torn tail is never taken for corruption."""
@@ -274,7 +275,7 @@ def test_crash_leaves_what_was_durable_and_a_prefix(seed: int) -> None:
     run(work())
 
 
-@pytest.mark.parametrize("seed", range(40))
+@for_each(range(40))
 def test_corruption_of_a_durable_flush_is_never_taken_for_the_end(seed: int) -> None:
     """A flipped bit in a flush that a later MARK covers is a gap; frames after it are found."""
     rng = random.Random(seed)

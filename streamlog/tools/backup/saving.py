@@ -113,9 +113,8 @@ class BackupSaver:
             known_versions = {
                 source: state.version
                 for source, state in base.states.items()
-                if not lacks_mqtt_counts(
-                    source, state
-                )  # Such a state is fetched again, to count it.
+                # A state without counts is fetched again, to count it.
+                if not lacks_mqtt_counts(source, state)
             }
             cut = await self._calls.take_cut(
                 self._excluded_topic_patterns, known_versions, hold.hold_id

@@ -325,7 +325,7 @@ class OutboxReader:
             return None
         if not transfer.stored:
             return transfer.to_send
-        # By content and not by id, because a migration may have numbered the rows anew.
+        # By content and not by id, because a migration may have renumbered the rows.
         unmatched_counts = transfer.stored.copy()
         stored_rows = []
         for row in transfer.rows:

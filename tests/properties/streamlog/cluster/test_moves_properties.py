@@ -42,6 +42,7 @@ from streamlog.cluster.metadata.records import (
 )
 from streamlog.cluster.metadata.state import BootstrapRecord, MetadataState, Partition
 from streamlog.model.errors import StreamlogError
+from tests.support.tiers import tiered
 
 NODES = [NodeId(number) for number in range(1, 6)]
 BOOTSTRAP_RECORD = BootstrapRecord(
@@ -224,8 +225,10 @@ class Moves(RuleBasedStateMachine):
         assert self.members == wanted.membership()
 
 
-TestMoves = Moves.TestCase
-TestMoves.settings = settings(max_examples=60, stateful_step_count=60, deadline=None)
+@pytest.mark.parametrize("examples", tiered([30, 60], quick=1))
+def test_moves_keep_the_rules(examples: int) -> None:
+    limits = settings(max_examples=examples, stateful_step_count=60)
+    run_state_machine_as_test(Moves, settings=limits)
 
 
 def is_caught() -> bool:

@@ -1,5 +1,7 @@
 """Routing and the search for retained messages agree with a plain reading of MQTT's filters."""
 
+from itertools import product
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,7 +13,14 @@ from streamlog.model.messaging.entries import CatalogBinding
 from streamlog.model.messaging.mqtt_topics import key_of_topic, pattern_of_filter, topic_of_key
 
 LEVELS = ["", "a", "a.", "a-", "a0", ".", "*"]
-topics = st.lists(st.sampled_from(LEVELS), max_size=3).map("/".join).filter(bool)
+
+
+def topics(depth, at_least):
+    names = ["/".join(levels) for levels in product(LEVELS, repeat=depth)]
+    return st.sets(st.sampled_from([name for name in names if name]), min_size=at_least)
+
+
+topic_sets = st.builds(set.union, topics(1, 2), topics(2, 8), topics(3, 10))
 filters = st.builds(
     lambda levels, end: "/".join(levels + end),
     st.lists(st.sampled_from(LEVELS) | st.just("+"), max_size=3),
@@ -25,7 +34,7 @@ def matches(wanted, levels):
     return wanted[0] in ("+", levels[0]) and matches(wanted[1:], levels[1:])
 
 
-@given(st.sets(topics, min_size=20), filters)
+@given(topic_sets, filters)
 def test_a_filter_finds_exactly_its_topics(names, text):
     retained, trie, pattern = (
         RetainedMessages(HubRows(CatalogState())),

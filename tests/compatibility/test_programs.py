@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from streamlog.tools.local_cluster import LocalCluster
+from tests.support.archives import extract_all
 from tests.support.processes.cli_shell import TIMEOUT_S
 
 FOLDER = Path(__file__).parent
@@ -68,7 +69,7 @@ async def test_the_program_of_f8101eb9_runs_unchanged(tmp_path: Path) -> None:
 def test_commands_of_3487d84_run_unchanged(tmp_path: Path, cluster: LocalCluster) -> None:
     """Those of every day, with what scripts read of their output."""
     with tarfile.open(FOLDER / "stored" / "format-1.tar.xz") as packed:
-        packed.extractall(tmp_path, filter="data")
+        extract_all(packed, tmp_path)
     run(
         *("bash", FOLDER / "programs" / "commands.sh", tmp_path / "stopped" / "node-1"),
         STREAMLOG_BOOTSTRAP=cluster.bootstrap,

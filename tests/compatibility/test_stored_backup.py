@@ -14,6 +14,7 @@ from tests.compatibility.stored_history import COMPACTED
 from tests.compatibility.stored_protocols import PROTOCOLS, check_protocols
 from tests.compatibility.stored_queue import check_queue
 from tests.compatibility.stored_transactions import check_transactions
+from tests.support.archives import extract_all
 from tests.support.processes.cli_shell import Shell
 
 
@@ -30,7 +31,7 @@ from tests.support.processes.cli_shell import Shell
 def stored(request, tmp_path):
     """Unpack an archive, and return what its backup holds."""
     with tarfile.open(Path(__file__).parent / f"stored/{request.param}.tar.xz") as packed:
-        packed.extractall(tmp_path, filter="data")
+        extract_all(packed, tmp_path)
     return json.loads((tmp_path / "contents.json").read_text())["stopped"]
 
 

@@ -26,6 +26,7 @@ from tests.compatibility.stored_history import COMPACTED, check_compacted
 from tests.compatibility.stored_protocols import PROTOCOLS, check_protocols
 from tests.compatibility.stored_queue import DEAD_LETTERS, check_queue
 from tests.compatibility.stored_transactions import TRANSACTIONAL, check_transactions
+from tests.support.archives import extract_all
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.kafka_traffic import confluent_consumer, confluent_read
@@ -63,7 +64,7 @@ async def test_stored_data_opens_whole(
     for name, value in SETTINGS.items():
         monkeypatch.setenv(name, value)
     with tarfile.open(archive) as packed:
-        packed.extractall(tmp_path, filter="data")
+        extract_all(packed, tmp_path)
     listed = json.loads((tmp_path / "contents.json").read_text())
     stored = listed[ended]
     retried, keys = stored.pop("retried"), stored.pop("keys", {})

@@ -16,6 +16,7 @@ import pytest
 from streamlog.client import Client
 from streamlog.tools.local_cluster import LocalCluster
 from tests.compatibility.make_archive import BASE_MS, SETTINGS
+from tests.support.archives import extract_all
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import WAIT_SECONDS
@@ -59,7 +60,7 @@ async def until_state(admin, receipt, state):
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
 async def test_a_stored_tier_is_read_and_continued(archive, tmp_path):
     with tarfile.open(archive) as packed:
-        packed.extractall(tmp_path, filter="data")
+        extract_all(packed, tmp_path)
     shell, data = Shell("", tmp_path), str(tmp_path / "node-1")
     assert "offsets 3 to 69 are in the object store" in shell.ok("log", "verify", data)
     assert "the object store has the records below 70" in shell.ok("log", "dump", data)

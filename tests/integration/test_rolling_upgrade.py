@@ -20,6 +20,7 @@ from streamlog.model.cluster_version import (
     VERSION_WITH_DENSE_OFFSETS,
     VERSION_WITH_QUEUES,
 )
+from tests.support.archives import extract_all
 from tests.support.patience import PATIENT
 from tests.support.processes.cli_shell import Shell
 from tests.support.processes.node_processes import NodeProcess, nodes, until
@@ -46,7 +47,7 @@ def without_dense_offsets(tree: Path) -> int:
 def unpack(commit: str, tree: Path) -> None:
     packed = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=SOURCE)
     with tarfile.open(fileobj=io.BytesIO(packed)) as files:
-        files.extractall(tree, filter="data")
+        extract_all(files, tree)
 
 
 def release_1133edc(tree: Path) -> int:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 import streamlog.client
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import (
     Acl,
     Admin,
@@ -195,6 +196,29 @@ OTHERS: dict[str, tuple[str, Callable[[Client], Awaitable[Any]]]] = {
 }
 """The call whose rule it has, and others that it must make."""
 CALLS = {name: row[0].split() for name, row in (OF_ADMIN | OTHERS).items()}
+NEED_THEIR_OWN_NODE = {
+    # A user without other permissions must be able to cause the creation of internal topics.
+    *OTHERS,
+    # These change what `SharedClientWorld` does not restore.
+    "alter_subject_config",
+    "begin_maintenance",
+    "check_erasure",
+    "delete_subject",
+    "erase_keys",
+    "import_schema",
+    "set_password",
+}
+
+
+@pytest.fixture
+def world(request: pytest.FixtureRequest, name: str) -> Iterator[ClientWorld]:
+    if name not in NEED_THEIR_OWN_NODE:
+        yield request.getfixturevalue("shared_world")
+        return
+    with silence():
+        own_world = ClientWorld()
+        yield own_world
+        own_world.dispose()
 
 
 async def initialize(world: ClientWorld, name: str) -> None:

@@ -10,8 +10,11 @@ from tests.support.simulated.client_world import ClientWorld
 
 @pytest.fixture
 def world(request: pytest.FixtureRequest) -> Iterator[ClientWorld]:
-    """One node, or as many as the test's parameter says."""
+    """The module's shared node, or a new cluster with as many nodes as the test's parameter says."""
+    if not hasattr(request, "param"):
+        yield request.getfixturevalue("shared_world")
+        return
     with silence():
-        made = ClientWorld(getattr(request, "param", 1))
+        made = ClientWorld(request.param)
         yield made
         made.dispose()

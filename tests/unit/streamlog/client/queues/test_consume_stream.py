@@ -46,7 +46,8 @@ async def test_closing_does_not_wait_for_results_that_the_node_holds_back(world)
 
 @pytest.mark.parametrize("world", [3], indirect=True)
 @simulated
-async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world):
+async def test_a_worker_finds_the_coordinator_and_makes_no_more_calls(world, monkeypatch):
+    monkeypatch.setattr(consume_stream, "IDLE_TIMEOUT_S", 2)
     async with world.client(None, as_node=True) as client:
         queue = await working(world, client)
         await handle(world, queue, b"a", b"", None)

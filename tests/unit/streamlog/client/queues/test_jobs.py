@@ -25,6 +25,7 @@ async def errors_of_dead_letters(world):
     return {each.value: each.error for each in await world.admin.list_dead_letters("q")}
 
 
+@pytest.mark.parametrize("world", [1], indirect=True)
 @simulated
 async def test_messages_come_by_priority_and_delay_with_the_id_that_send_returned(world):
     settings = {"priority.levels": 3, "lease.ms": timedelta(minutes=1)}
@@ -161,6 +162,7 @@ async def test_a_request_has_headers_and_may_pass_those_of_another_on(world, mon
         assert (await client.request("front", b"", headers={"trace": b"7"})).value == b"7"
 
 
+@pytest.mark.parametrize("world", [1], indirect=True)
 @simulated
 async def test_try_schedule_tells_that_an_id_was_reused(world):
     call = {"topic": "orders", "value": b"x", "delay": 60, "message_id": "a"}

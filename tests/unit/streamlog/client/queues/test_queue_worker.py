@@ -101,6 +101,7 @@ async def test_careless_use_is_told(world):
             await client.queue("q").run(repr)
 
 
+@pytest.mark.parametrize("world", [1], indirect=True)
 def test_a_waiting_worker_soon_says_that_the_cluster_is_away(world, caplog):
     world.complete(world.admin.create_queue("q", topic="others"))
     queue = world.client(None, as_node=True).queue("q")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
+import pytest
 from google.protobuf.message import Message
 
 from jepsen_like.sim.ports.scheduler import silence
@@ -20,6 +21,8 @@ from tests.support.simulated.node_world import NodeWorld
 CALL_TIMEOUT_MS = 10_000.0
 GROUP = "orders-readers"
 SESSION_MS = 6_000
+ON_ONE_NODE = pytest.mark.parametrize("node_count", [1])
+"""This overrides the fixture `node_count`, for a test that shows nothing about several nodes."""
 
 T = TypeVar("T")
 ResponseT = TypeVar("ResponseT", bound=Message)
@@ -153,7 +156,7 @@ class GroupWorld(NodeWorld):
 
         def settled() -> bool:
             found.clear()
-            for number in (1, 2, 3):
+            for number in self.cluster.nodes:
                 if not self.node(number).is_serving:
                     continue
                 groups = self.parts(number).consumer_groups
@@ -195,7 +198,9 @@ class GroupWorld(NodeWorld):
         )
         self.topic_ids[name] = response.topic.topic_id
         self.wait(
-            lambda: all(self.parts(n).cluster.view.topic(name) is not None for n in (1, 2, 3))
+            lambda: all(
+                self.parts(n).cluster.view.topic(name) is not None for n in self.cluster.nodes
+            )
         )
         return response.topic.topic_id
 

@@ -1,4 +1,4 @@
-"""Topics that are deleted, made anew, or not there yet, at three whole nodes in virtual time."""
+"""Topics that are deleted, made anew, or not there yet, on whole nodes in virtual time."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import pytest
 
 from streamlog.client import Admin, TopicPartition, TopicUnknown
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.support.simulated.group_world import SESSION_MS
+from tests.support.simulated.group_world import ON_ONE_NODE, SESSION_MS
 
 PAIR = TopicPartition("orders", 0)
 
 
 @pytest.fixture
-def world() -> Iterator[ConsumerWorld]:
-    with new_consumer_world() as made:
+def world(node_count: int) -> Iterator[ConsumerWorld]:
+    with new_consumer_world(nodes=node_count) as made:
         yield made
 
 
@@ -75,6 +75,7 @@ def test_a_member_goes_on_with_the_new_topic(world: ConsumerWorld, away: bool) -
     reader.close()
 
 
+@ON_ONE_NODE
 def test_a_topic_that_nobody_made_yet_is_waited_for(world: ConsumerWorld) -> None:
     """If asked to; others are read meanwhile, those of the pattern too, and it is read from its
     start."""

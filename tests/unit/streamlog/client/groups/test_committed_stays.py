@@ -1,4 +1,4 @@
-"""What an application committed stays committed, at three whole nodes in virtual time."""
+"""What an application committed stays committed, on whole nodes in virtual time."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ import pytest
 
 from streamlog.client import TopicPartition
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import ON_ONE_NODE
 
 ALL = [0, 1, 2, 3]
 PAIR = TopicPartition("orders", 0)
 
 
 @pytest.fixture
-def world() -> Iterator[ConsumerWorld]:
-    with new_consumer_world() as made:
+def world(node_count: int) -> Iterator[ConsumerWorld]:
+    with new_consumer_world(nodes=node_count) as made:
         made.fill("orders", {0: [b"%d" % number for number in range(10)]})
         yield made
 
@@ -85,6 +86,7 @@ def test_a_seek_back_is_committed_once_it_is_read_on(reader: Reader) -> None:
     reader.close()
 
 
+@ON_ONE_NODE
 def test_what_was_committed_is_given_up_at_once(world: ConsumerWorld) -> None:
     """Who rests after a commit has nothing in hand: another member need not wait for it, and begins
     where it stopped."""
@@ -101,6 +103,7 @@ def test_what_was_committed_is_given_up_at_once(world: ConsumerWorld) -> None:
     first.close()
 
 
+@ON_ONE_NODE
 def test_what_is_assigned_no_more_keeps_its_position(world: ConsumerWorld) -> None:
     """Another assignment commits what is done of those that go; who takes one back goes on there."""
     reader = Reader(world, "r1", topics=[], auto_commit_ms=3_600_000)

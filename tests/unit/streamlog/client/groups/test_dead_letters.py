@@ -1,4 +1,4 @@
-"""One bad record does not stop its partition: at three whole nodes in virtual time."""
+"""One bad record does not stop its partition: on whole nodes in virtual time."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ from streamlog.client import (
 from streamlog.client.groups.worker import ErrorAction
 from streamlog.model.dead_letter import dead_letter_headers
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
+from tests.support.simulated.group_world import ON_ONE_NODE
 
 PAIR = TopicPartition("orders", 0)
 BAD = b'{"id": 2}'
 
 
 @pytest.fixture
-def world() -> Iterator[ConsumerWorld]:
+def world(node_count: int) -> Iterator[ConsumerWorld]:
     """Three records, the second one with all that a record may have."""
-    with new_consumer_world() as made:
+    with new_consumer_world(nodes=node_count) as made:
         made.make_topic("dead", 1)
 
         async def fill() -> None:
@@ -125,6 +126,7 @@ def test_bad_records_become_dead_letters_as_they_were(world: ConsumerWorld) -> N
     working.stop()
 
 
+@ON_ONE_NODE
 def test_a_function_may_say_what_is_a_dead_letter(world: ConsumerWorld) -> None:
     """At once. A given producer is used as it is, without its serializers, and stays open."""
 
@@ -189,6 +191,7 @@ def test_a_topic_that_is_not_there_is_told_at_once(world: ConsumerWorld) -> None
     working.reader.close()
 
 
+@ON_ONE_NODE
 def test_without_a_topic_the_attempts_are_bounded_all_the_same(world: ConsumerWorld) -> None:
     """Then the work ends with the handler's error."""
     reader = Reader(world, "r1", auto_commit_ms=None)

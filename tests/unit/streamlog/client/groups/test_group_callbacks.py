@@ -1,4 +1,4 @@
-"""What callbacks of a group consumer raise stays with the application, at three whole nodes in
+"""What callbacks of a group consumer raise stays with the application, on whole nodes in
 virtual time."""
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ import pytest
 
 from streamlog.client import ClientError, TopicPartition
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.support.simulated.group_world import SESSION_MS
+from tests.support.simulated.group_world import ON_ONE_NODE, SESSION_MS
 
 ALL = [0, 1, 2, 3]
 PAIR = TopicPartition("orders", 0)
 
 
 @pytest.fixture
-def world() -> Iterator[ConsumerWorld]:
-    with new_consumer_world() as made:
+def world(node_count: int) -> Iterator[ConsumerWorld]:
+    with new_consumer_world(nodes=node_count) as made:
         made.fill("orders", {0: [b"%d" % number for number in range(10)]})
         yield made
 
@@ -51,6 +51,7 @@ def test_commits_go_on_after_a_callback_failed(world: ConsumerWorld, topics: lis
     reader.close()
 
 
+@ON_ONE_NODE
 def test_a_reset_goes_on_after_its_callback_failed(world: ConsumerWorld) -> None:
     """The partition is read from where the policy put it."""
     reader = Reader(world, "r1", group=None, topics=[], above_end="earliest", on_reset=fail)
@@ -81,6 +82,7 @@ def test_a_callback_that_cancels_itself_does_not_end_the_member(world: ConsumerW
     reader.close()
 
 
+@ON_ONE_NODE
 def test_the_last_callbacks_errors_are_logged(
     world: ConsumerWorld, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -1,4 +1,4 @@
-"""Consumers of a group at three whole nodes, in virtual time: sharing, freezing, coming back."""
+"""Consumers of a group on whole nodes in virtual time: sharing, freezing, coming back."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from streamlog.client import CommitRefused, ConsumerRecord, TopicPartition
 from streamlog.v1 import admin_service_pb2 as admin
 from streamlog.v1 import group_service_pb2 as pb
 from tests.support.simulated.group_consumers import ConsumerWorld, Reader, new_consumer_world
-from tests.support.simulated.group_world import GROUP, SESSION_MS
+from tests.support.simulated.group_world import GROUP, ON_ONE_NODE, SESSION_MS
 
 ALL = [0, 1, 2, 3]
 
 
 @pytest.fixture
-def world() -> Iterator[ConsumerWorld]:
-    with new_consumer_world() as made:
+def world(node_count: int) -> Iterator[ConsumerWorld]:
+    with new_consumer_world(nodes=node_count) as made:
         yield made
 
 
@@ -228,6 +228,7 @@ def test_a_short_pause_changes_nothing(world: ConsumerWorld) -> None:
     reader.close()
 
 
+@ON_ONE_NODE
 def test_positions_that_operators_reset_are_taken(world: ConsumerWorld) -> None:
     """The owner loses the partition and is given it anew, at the new position; what it was about to
     commit of before does not count."""
@@ -350,6 +351,7 @@ def test_a_new_topic_of_a_pattern_is_read_and_a_deleted_one_is_not(world: Consum
     reader.close()
 
 
+@ON_ONE_NODE
 def test_callbacks_may_seek_and_their_errors_are_raised(world: ConsumerWorld) -> None:
     """Before the first record of a partition is handed out, `on_assigned` may say where to begin,
     and pause; what it raises, the next call that reads raises, once."""
@@ -376,6 +378,7 @@ def test_callbacks_may_seek_and_their_errors_are_raised(world: ConsumerWorld) ->
     only.close()
 
 
+@ON_ONE_NODE
 def test_what_is_subscribed_to_can_be_changed(world: ConsumerWorld) -> None:
     """Other topics come and the former go, with their positions; a subscription that is refused
     changes nothing."""

@@ -1,4 +1,4 @@
-"""Administration of consumer groups: the client at three whole nodes, in virtual time."""
+"""Administration of consumer groups: the client on whole nodes in virtual time."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from streamlog.client import (
 from streamlog.client.transport import Environment
 from streamlog.groups import codec as group_codec
 from streamlog.v1 import group_service_pb2 as pb
-from tests.support.simulated.group_world import GROUP, GroupWorld, new_group_world
+from tests.support.simulated.group_world import GROUP, ON_ONE_NODE, GroupWorld, new_group_world
 
 T = TypeVar("T")
 BOUNDS = {"groups_alarm_no_progress_ms": 4_000, "groups_alarm_unowned_ms": 3_000}
@@ -45,7 +45,7 @@ class Desk:
 
     @property
     def bootstrap(self) -> list[str]:
-        return [self.world.node(number).address for number in (1, 2, 3)]
+        return [node.address for node in self.world.cluster.nodes.values()]
 
     def ask(self, work: Callable[[Admin], Awaitable[T]], patience_ms: float = 30_000) -> T:
         async def complete() -> T:
@@ -97,8 +97,8 @@ class Desk:
 
 
 @pytest.fixture
-def desk() -> Iterator[Desk]:
-    with new_group_world(**BOUNDS) as world:
+def desk(node_count: int) -> Iterator[Desk]:
+    with new_group_world(nodes=node_count, **BOUNDS) as world:
         yield Desk(world)
 
 
@@ -189,6 +189,7 @@ def test_a_group_is_described_by_names_with_its_lag(desk: Desk) -> None:
     assert abs(offsets[at(0)].committed_at_ms - desk.now_ms()) < 60_000
 
 
+@ON_ONE_NODE
 def test_long_notes_do_not_fill_a_description(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """What committers noted is told as far as there is room; the positions' own call has all."""
     monkeypatch.setattr(group_codec, "DESCRIBED_METADATA_BYTES_MAX", 9)
@@ -252,6 +253,7 @@ def test_a_partition_that_nobody_owns_is_a_finding(desk: Desk) -> None:
     assert [each.member_id for each in described.partitions if each.topic == "late"] == [""]
 
 
+@ON_ONE_NODE
 def test_positions_are_set_on_a_live_group(desk: Desk) -> None:
     """The owner loses the partition and has it anew at the new position; its commit from before is
     refused."""
@@ -270,6 +272,7 @@ def test_positions_are_set_on_a_live_group(desk: Desk) -> None:
     assert desk.ask(lambda admin: admin.group_offsets(GROUP))[at(0)].offset == start + 1
 
 
+@ON_ONE_NODE
 def test_what_can_not_be_set_is_refused_with_the_range(desk: Desk) -> None:
     """Beyond the end, before the start, a partition or topic that is not there, nothing at all: each
     by its own error, and nothing is changed."""
@@ -291,6 +294,7 @@ def test_what_can_not_be_set_is_refused_with_the_range(desk: Desk) -> None:
     assert {pair: each.offset for pair, each in offsets.items()} == {at(0): 0}
 
 
+@ON_ONE_NODE
 def test_a_group_is_made_only_when_that_is_wanted(desk: Desk) -> None:
     """Positions for a group that is to come."""
     assert (
@@ -303,6 +307,7 @@ def test_a_group_is_made_only_when_that_is_wanted(desk: Desk) -> None:
     assert list(desk.ask(lambda admin: admin.group_offsets("new"))) == [at(0), at(1)]
 
 
+@ON_ONE_NODE
 def test_groups_and_positions_are_deleted_when_nobody_needs_them(desk: Desk) -> None:
     """Refused while members subscribe; afterwards the numbers are told, and the group is gone."""
     member = desk.world.join("m1")
@@ -324,6 +329,7 @@ def test_groups_and_positions_are_deleted_when_nobody_needs_them(desk: Desk) -> 
 
 
 @pytest.mark.parametrize("name", ["", "..", "a\tb", "x" * 250])
+@ON_ONE_NODE
 def test_a_name_that_is_none(desk: Desk, name: str) -> None:
     """Is refused as such, by every call."""
     for work in (
@@ -336,6 +342,7 @@ def test_a_name_that_is_none(desk: Desk, name: str) -> None:
         assert reason_of(desk, work) == "INVALID_GROUP_NAME"
 
 
+@ON_ONE_NODE
 def test_the_lag_of_a_partition_without_a_leader_is_not_known(desk: Desk) -> None:
     """The rest is told all the same, and soon; a majority is gone, so that the coordinator has to be
     asked before it notices."""

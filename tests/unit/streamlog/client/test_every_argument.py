@@ -111,12 +111,18 @@ def calls() -> Iterator[tuple[type, str, str]]:
                         yield kind, called, argument
 
 
-@pytest.mark.parametrize(
-    ("kind", "called", "argument"),
-    [pytest.param(*each, id=f"{each[0].__name__}.{each[1]}-{each[2]}") for each in calls()],
-)
-async def test_a_wrong_one_is_named(kind: Any, called: str, argument: str) -> None:
-    """By its value, or the value's type."""
+async def test_a_wrong_one_is_named() -> None:
+    """The error shows the argument's value, or the value's type."""
+    offenders = []
+    for kind, called, argument in calls():
+        try:
+            await check_refusal(kind, called, argument)
+        except (Exception, pytest.fail.Exception) as error:
+            offenders.append(f"{kind.__name__}.{called}({argument}): {error!r}")
+    assert not offenders, "\n".join(offenders)
+
+
+async def check_refusal(kind: Any, called: str, argument: str) -> None:
     options = dict(OPTIONS.get(kind, {}))
     if kind is not Worker:
         options |= {"bootstrap": "one:1", "environment": FakeCluster("one:1").environment()}

@@ -20,6 +20,17 @@ assert set(client.__all__) <= set(dir(client))
 from streamlog.client import Admin, Client, Worker
 assert client.Admin is Admin
 """
+FIRST_USES = """
+import asyncio, google.protobuf.descriptor_pool, os, sys
+import streamlog.client as client
+for name in sys.argv[1:]:
+    if os.fork() == 0:
+        client.compiled.codec, getattr(client, name)
+        from streamlog.client import *
+        os._exit(0)
+    assert os.wait()[1] == 0, name
+"""
+"""The program tries each name in a fork, so that the imports before the first use are done once."""
 
 
 def test_administration_and_groups_are_loaded_when_they_are_first_used() -> None:
@@ -33,12 +44,9 @@ def test_a_name_that_is_not_there() -> None:
         _ = streamlog.client.Produce  # type: ignore[attr-defined]
 
 
-@pytest.mark.parametrize("name", ["ClientError", "Admin", "Producer", "Consumer", "Client"])
-def test_any_name_can_be_the_first_that_is_used(name: str) -> None:
-    program = (
-        f"import streamlog.client as c; c.compiled.codec, c.{name}; from streamlog.client import *"
-    )
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+def test_any_name_can_be_the_first_that_is_used() -> None:
+    names = ["ClientError", "Admin", "Producer", "Consumer", "Client"]
+    subprocess.run([sys.executable, "-c", FIRST_USES, *names], check=True, timeout=120)
 
 
 def test_each_name_is_the_class_that_type_checkers_see() -> None:

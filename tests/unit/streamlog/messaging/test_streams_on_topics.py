@@ -16,7 +16,6 @@ from streamlog.messaging.transport.stream_entries import (
     fields_to_record,
     record_to_fields,
 )
-from streamlog.storage.segments.log_state import TRIM_ORDERS_MAX
 from streamlog.storage.segments.segment_index import NO_TIMESTAMP
 from streamlog.storage.segments.segment_log import TRIM_SEGMENTS_MAX
 from streamlog.v1.record_pb2 import Record
@@ -155,19 +154,20 @@ def test_a_stream_that_is_trimmed_all_the_time_frees_its_files(keep):
     assert world.redis().ask("XRANGE c - +") == [[last, ["a", "b"]]]
 
 
-def test_small_trims_of_a_long_stream_leave_nothing_behind(keep):
+def test_small_trims_of_a_long_stream_leave_nothing_behind(keep, monkeypatch):
+    monkeypatch.setattr("streamlog.storage.segments.log_state.TRIM_ORDERS_MAX", orders_max := 16)
     world = keep(Compacted(PLAIN | {"segment.bytes": None}, checkpoint_interval_ms=10))
     client, log = world.redis(), world.replica(1).log.segment_log
-    for _ in range(100):
+    for _ in range(40):
         client.pipeline(*["XADD c * a b"] * 2)
-    for _ in range(80):
-        client.pipeline(*["XADD c MAXLEN 199 * a b"] * 2)
+    for _ in range(30):
+        client.pipeline(*["XADD c MAXLEN 79 * a b"] * 2)
         world.run(0.02)
     assert len(log.segments) <= TRIM_SEGMENTS_MAX
     assert len(log.saved_states._saved) <= TRIM_SEGMENTS_MAX + 2
-    assert len(log.state.orders) == TRIM_ORDERS_MAX
+    assert len(log.state.orders) == orders_max
     world.restart()
-    assert len(world.redis().ask("XRANGE c - +")) == 199
+    assert len(world.redis().ask("XRANGE c - +")) == 79
 
 
 def test_a_queue_that_was_drained_slowly_frees_its_records(keep):

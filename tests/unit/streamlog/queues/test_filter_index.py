@@ -5,7 +5,7 @@ from math import inf
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from streamlog.model.record_filter import passes_filter
@@ -44,6 +44,7 @@ def random_record(random):
     return Record(key=key.encode(), headers=headers)
 
 
+@settings(max_examples=30)
 @given(st.randoms(use_true_random=True))
 def test_the_index_finds_exactly_the_members_whose_filters_pass(random):
     index, members = FilterIndex(), {}

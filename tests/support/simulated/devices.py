@@ -25,12 +25,12 @@ def hub_node(world, hub=0):
     return leading()[0]
 
 
-def home_of(world, name="d", user="admin"):
+def home_of(world, name="d", user="admin", vhost="/"):
     """Return the hub of a session. A first client makes the cluster spread its sessions."""
     directory = world.parts(1).messaging.core.hub_clients.directory
     if len(directory.hub_numbers) == 1:
         Device(world, "first", expiry_s=0).drop()
-    return directory.home_hub_of("/", user, name)
+    return directory.home_hub_of(vhost, user, name)
 
 
 def hub_state(world, hub=0):

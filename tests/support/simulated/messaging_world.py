@@ -9,9 +9,16 @@ from streamlog.access.authenticator import AuthenticatedUser
 from streamlog.messaging.connection.definitions import VirtualHostOperations
 from streamlog.messaging.connection.endpoints import ImplicitDestinations, SubscriptionOptions
 from streamlog.messaging.connection.locked_session import LockedSession
+from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.model.access.rules import AccessRule
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.addresses import Address
+from streamlog.model.messaging.entries import (
+    CatalogBinding,
+    CatalogExchange,
+    CatalogQueue,
+    CatalogVirtualHost,
+)
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.names import stored_name
 from tests.support.simulated.queue_world import QueueWorld
@@ -51,6 +58,23 @@ class MessagingWorld(QueueWorld):
 
     def definitions(self, vhost):
         return VirtualHostOperations(self.parts(1).messaging.core, self.caller(1, "admin"), vhost)
+
+    def reset(self):
+        """Also close all connections and empty the catalog.
+
+        The MQTT sessions and the retained messages of the virtual host "/" stay.
+        """
+        for node in self.cluster.nodes:
+            for session in list(self.parts(node).messaging.sessions.values()):
+                self.on(node, session.close_and_wait)
+        core = self.parts(1).messaging.core
+        for kind in (CatalogVirtualHost, CatalogExchange, CatalogQueue, CatalogBinding):
+            entries = core.mirror.topology.entries
+            for key, entry in list(entries.items()):
+                if isinstance(entry, kind) and key in entries:
+                    self.on(1, core.mirror.execute, ACTION_DELETE, entry)
+        self.wait(lambda: not any(topic.name.startswith("mq.") for topic in core.view.topics()))
+        super().reset()
 
     def kill(self, node):
         self.cluster.kill(self.node(node), power_cut=True)
@@ -123,6 +147,11 @@ class Client:
         self.world.run(seconds)
         taken, self.received = self.received, []
         return taken
+
+    def take_at_least(self, count, within_s):
+        """Wait for this many deliveries, and then act like `take`."""
+        self.world.wait(lambda: len(self.received) >= count, within_s)
+        return self.take()
 
     def settle(self, messages, outcome="acknowledged"):
         self.do(self.channel.settle, [each.number for each in messages], outcome)

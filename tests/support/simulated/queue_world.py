@@ -1,5 +1,7 @@
 """Queues on whole nodes in virtual time, by their gRPC calls."""
 
+from streamlog.model.access.entries import User
+from streamlog.model.batch import iterate_frames
 from streamlog.v1 import queue_service_pb2 as pb
 from tests.support.simulated.closed_world import ClosedWorld
 
@@ -12,6 +14,36 @@ class QueueWorld(ClosedWorld):
         self.via = 1
         for name in ("t", "dlq"):
             self.call("CreateTopic", self.admin, name=name, partition_count=partitions)
+        self._new_topics = {name: self.parts(1).cluster.view.topic(name) for name in ("t", "dlq")}
+
+    def reset(self):
+        """Delete the queues and the users of a test, and recreate its topics with one partition."""
+        view = self.parts(1).cluster.view
+        for queue in self.call("ListQueues", self.admin).queues:
+            self.ask("DeleteQueue", queue.name)
+        assert view.state is not None
+        users = [entry.name for entry in view.state.access.values() if isinstance(entry, User)]
+        if added_users := [User(name) for name in users if name != "admin"]:
+            self.alter(remove=added_users)
+        for topic in list(view.topics()):
+            if not topic.name.startswith("__") and not self._is_unused(topic):
+                self.call("DeleteTopic", self.admin, name=topic.name)
+        for name in ("t", "dlq"):
+            if view.topic(name) is None:
+                self.call("CreateTopic", self.admin, name=name, partition_count=1)
+                self._new_topics[name] = view.topic(name)
+        self.via = 1
+        self.audit.clear()
+        assert self.cluster.all_failures() == []
+
+    def _is_unused(self, topic):
+        """Return whether a topic is still as this world created it."""
+        if topic != self._new_topics.get(topic.name):
+            return False
+        partition = self.parts(1).data.partitions.find(topic.topic_id, 0)
+        if partition.start or (frames := partition.read_nowait(0, 1 << 20)) is None:
+            return False
+        return all(header.control for _, header in iterate_frames(frames))
 
     def ask(self, method, queue="q", **fields):
         return self.call(method, self.admin, self.via, queue=queue, **fields)

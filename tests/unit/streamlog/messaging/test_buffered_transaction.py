@@ -8,6 +8,8 @@ from streamlog.protocols.messaging.resources import ConnectionMemory
 from streamlog.protocols.messaging.transaction import BufferedTransaction
 from tests.support.simulated.messaging_world import reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 @pytest.fixture
 def transaction(client):

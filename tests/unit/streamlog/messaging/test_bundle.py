@@ -140,6 +140,7 @@ def test_a_node_that_dies_at_any_moment_of_a_commit_leaves_all_of_it_or_nothing(
     assert seen == ({True, False} if victim == 1 else {True})
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_only_one_of_two_deliveries_of_a_message_is_committed(world, client):
     first = with_input(client, "r")
     link = next(iter(client.channel.receipts_of([first[0].number]).items()))
@@ -151,6 +152,7 @@ def test_only_one_of_two_deliveries_of_a_message_is_committed(world, client):
     assert (client.drain("r"), client.drain()) == ([b"r"], [])
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_nobody_gets_a_message_while_its_acknowledgement_is_undecided(three, monkeypatch):
     taken = with_input(client := three.connect(), "r")
     held, other = hold_commits(monkeypatch), three.connect(2)
@@ -173,6 +175,7 @@ def test_a_commit_that_outlasts_its_transaction_is_repeated(world, client, monke
     assert (outcome, client.drain("r"), client.drain()) == (["OK"], [b"r", b"r"], [b"q"])
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_confirmed_message_can_be_read_although_a_commit_is_under_way(world, client, monkeypatch):
     with_input(client, "r")
     held, other = hold_commits(monkeypatch), world.connect()
@@ -195,6 +198,7 @@ def test_an_aborted_message_displaces_none_from_a_limited_queue(world, client, m
     assert client.drain("short") == [b"a", b"b"]
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_queue_that_moves_during_a_commit_does_not_wait_for_its_timeout(three):
     (client := three.connect()).queue()
     client.consume()
@@ -210,6 +214,7 @@ def test_a_queue_that_moves_during_a_commit_does_not_wait_for_its_timeout(three)
         client.settle(results)
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_large_commit_keeps_its_order(client):
     taken = with_input(client, "r")
 

@@ -7,6 +7,8 @@ from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.messaging_world import bodies, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def delays_s(client, outcomes):
     """Settle the only message in each of these ways, and return how long it stayed away each time."""
@@ -56,6 +58,7 @@ def test_later_messages_pass_one_that_a_closed_channel_has_left(world, client):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("own_cluster")
 def test_a_delay_outlasts_a_failover(three):
     three.connect().queue(delayed_retry_type="all", delayed_retry_min=20_000)
     client = three.connect((host := three.host_of("q")) % 3 + 1)
@@ -86,6 +89,7 @@ def test_arguments_that_would_have_no_effect_are_refused(client):
         client.consume(arguments={"x-stream-offset": "first"})
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_delayed_retries_need_their_cluster_version(monkeypatch, request):
     release_with(monkeypatch, VERSION_WITH_STREAMS)
     with pytest.raises(StreamlogError, match="x-delayed-retry-type need cluster version 17"):

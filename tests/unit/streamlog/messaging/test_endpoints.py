@@ -8,6 +8,8 @@ from streamlog.model.messaging.addresses import parse_address
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def call(client, method, *arguments, **options):
     return client.do(getattr(ImplicitDestinations(client.session), method), *arguments, **options)
@@ -164,6 +166,7 @@ def test_a_group_waits_for_its_consumer_and_moves_in_order(world, client, monkey
     assert bodies(client.take()) == numbered(0, 4) + [b"other"] * (not passes)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_group_keeps_its_consumer_through_a_failover(three):
     three.connect().queue()
     host = three.host_of("q")
@@ -179,6 +182,7 @@ def test_a_group_keeps_its_consumer_through_a_failover(three):
     assert (bodies(one.take(10)), bodies(two.take())) == ([b"a"] * 2, [b"b"] * 2)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_delivery_that_died_with_its_host_counts_as_a_failure(three):
     three.connect().queue()
     doomed = three.connect(host := three.host_of("q"))
@@ -188,4 +192,4 @@ def test_a_delivery_that_died_with_its_host_counts_as_a_failure(three):
         three.wait(lambda count=count: len(doomed.received) == count)
     three.kill(host)
     listen(other := three.connect(host % 3 + 1), "q")
-    assert [each.failures for each in other.take(10)] == [1] * 3
+    assert [each.failures for each in other.take_at_least(3, within_s=10)] == [1] * 3

@@ -2,19 +2,16 @@
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub.forwards import HubForwards
 from streamlog.messaging.session import ConnectOptions
 from tests.support.simulated.devices import Device, home_of, hub_node, will
-from tests.support.simulated.messaging_world import MessagingWorld, numbered
+from tests.support.simulated.messaging_world import numbered
 from tests.support.simulated.queue_world import values
 
 
-@pytest.fixture(params=[0, 2], ids=["one hub", "spread"])
-def three(request):
-    with silence():
-        yield (world := MessagingWorld(nodes=3, mqtt_session_partitions=request.param))
-        world.dispose()
+@pytest.fixture(scope="module", params=[0, 2], ids=["one hub", "spread"])
+def node_settings(request):
+    return {"mqtt_session_partitions": request.param}
 
 
 def hub_and_another(world):
@@ -86,7 +83,7 @@ def test_a_node_that_is_cut_off_closes_its_clients(three):
     _, other = hub_and_another(three)
     device = Device(three, node=other)
     wire(three, other, "block")
-    three.run(15)
+    three.wait(lambda: bool(device.ended), 15)
     assert device.ended == ["LEADER_NOT_AVAILABLE"]
 
 
@@ -126,4 +123,5 @@ def test_a_connect_waits_briefly_for_the_disconnect_on_another_node(three, outag
     old.do(old.client.leave)
     three.loop.call_later(outage_s, wire, three, other, "unblock")
     Device(three, node=hub).publish(b"back")
-    assert watcher.drain(3) == [b"gone"] * (outage_s > 1) + [b"back"]
+    three.run(3)
+    assert watcher.drain() == [b"gone"] * (outage_s > 1) + [b"back"]

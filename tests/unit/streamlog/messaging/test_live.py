@@ -37,6 +37,7 @@ def routes_of(world, node=1):
     return world.parts(node).messaging.core.mirror.topology.live_indexes
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_confirmed_message_has_reached_the_matching_subscriptions_of_all_nodes(three):
     sender, terms = three.connect(2), [("a.b", EXACT), ("*.b", WORDS), ("a?[b-c]", GLOB)]
     literal = Reader(three, 1, "*.b")
@@ -51,6 +52,7 @@ def test_a_confirmed_message_has_reached_the_matching_subscriptions_of_all_nodes
     assert not sender.send(b"m", exchange="amq.topic", key="a.b")
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_group_shares_evenly_and_loses_nothing_while_members_leave(three):
     members = [Reader(three, node, group="g") for node in (1, 2, 2)]
     members.append(Reader(three, 3, "#", WORDS, "g"))
@@ -64,6 +66,7 @@ def test_a_group_shares_evenly_and_loses_nothing_while_members_leave(three):
     assert sorted((body for each in taken for body in each), key=int) == numbered(0, 200)
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_connection_can_leave_out_its_own_messages(world):
     own, other = Reader(world, group="g"), Reader(world, group="g")
     own.live.not_from = "me"
@@ -83,6 +86,7 @@ def test_messages_also_come_from_the_hub_from_topics_and_from_other_exchanges(wo
 
 
 @pytest.mark.parametrize("limit", [(subscriber, "WAITING_BYTES_MAX"), (relay, "NODE_BYTES_MAX")])
+@pytest.mark.usefixtures("shared_cluster")
 def test_only_the_slow_subscriber_is_closed(world, client, monkeypatch, limit):
     monkeypatch.setattr(*limit, 20_000)
     fast, slow = Reader(world), Reader(world)
@@ -102,6 +106,7 @@ def test_a_node_limits_its_globs_and_frees_their_room(world, monkeypatch):
     assert reason_of(reader.subscribe, GLOB, "b*") == "OK"
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_user_sees_only_what_its_permissions_allow_now(world, client):
     world.user("ann", "READ mqtt_topic news/#")
     Reader(world, 1, "secret")

@@ -9,6 +9,8 @@ from tests.support.simulated.closed_world import acl
 from tests.support.simulated.locking_client import DEAD, LockingClient
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 READ = "READ topic mq.default.q"
 WHY = {"DeadLetterReason": "bad", "attempt": 3, "CC": ["q"]}
 
@@ -44,6 +46,7 @@ def test_a_lock_lasts_while_it_is_renewed_and_its_expiry_is_a_failed_delivery(wo
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("has_session", [False, True])
+@pytest.mark.usefixtures("own_cluster")
 def test_a_renewed_lock_outlasts_the_default_consumer_timeout(world, has_session):
     client = LockingClient(world).entity(lock_duration=300_000, requires_session=has_session)
     client.publish(b"m", group_id="s")
@@ -73,6 +76,7 @@ def test_a_lock_ends_with_its_settlement_its_channel_or_its_queue(world):
     assert not other.finish(b)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_confirmed_settlement_survives_a_power_cut_and_other_locks_a_failover(three):
     LockingClient(three).entity().publish(*numbered(0, 4))
     client = LockingClient(three, (host := three.host_of("q")) % 3 + 1)
@@ -88,6 +92,7 @@ def test_a_confirmed_settlement_survives_a_power_cut_and_other_locks_a_failover(
     assert rejection_headers(client.get(DEAD).envelope) == WHY
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_client_hears_that_the_host_has_taken_its_messages_back(three):
     LockingClient(three).entity().publish(b"a", b"b", b"c")
     host = three.host_of("q")
@@ -102,6 +107,7 @@ def test_a_client_hears_that_the_host_has_taken_its_messages_back(three):
     assert (other.finish(again[1]), other.finish(again[2]), late.ended) == (True, True, [])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_dead_letter_is_confirmed_only_when_stored_even_by_the_next_host(three):
     admin = LockingClient(three).entity()
     admin.delete_queue(DEAD)

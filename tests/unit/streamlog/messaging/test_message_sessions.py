@@ -9,6 +9,8 @@ from streamlog.queues.core.open_messages import READ_AHEAD_MESSAGES
 from streamlog.queues.core.sessions import STATE_BYTES_MAX, STATES_BYTES_MAX
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 LOST, LOCKED = "SESSION_TAKEN_OVER", "RESOURCE_RESERVED"
 DEAD_LETTERS = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}
 
@@ -100,6 +102,7 @@ def test_states_are_bounded_and_go_with_their_queue(client):
     assert client.do(client.accept("a").get_state) == b""
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_users_share_a_coordinators_room_for_states(world, monkeypatch):
     def store(user, queue, size):
         client = world.connect(user=user)
@@ -166,6 +169,7 @@ def test_sessions_need_the_permission_to_receive(world, client):
     assert reason_of(ann.do, list_sessions, ann.session, "q", 0) == "PERMISSION_DENIED"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_locks_and_states_outlive_their_host(three):
     three.connect().queue(requires_session=True, lock_duration=20_000)
     host = three.host_of("q")

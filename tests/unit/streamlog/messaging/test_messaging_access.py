@@ -6,6 +6,8 @@ from streamlog.model.access.entries import Quota
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.messaging_world import bodies, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 Q, X = "topic mq.default.q", "exchange default/x"
 NEW = "topic mq.default.new"
 NEEDS = {
@@ -46,8 +48,10 @@ def test_an_operation_needs_each_of_its_permissions_and_no_more(world, client, c
     world.create()
     world.send(b"secret")
     for number, missing in enumerate([*grants, None]):
-        world.user(f"u{number}", *(each for each in grants if each != missing))
-        outcome = reason_of(operation, world.connect(user=f"u{number}"))
+        # The audit log leaves out a denial that repeats one of the same user.
+        user = f"u{list(NEEDS).index(case)}-{number}"
+        world.user(user, *(each for each in grants if each != missing))
+        outcome = reason_of(operation, world.connect(user=user))
         assert outcome == ("PERMISSION_DENIED" if missing else "OK"), missing
     assert len(world.events("access_denied")) == len(grants)
 

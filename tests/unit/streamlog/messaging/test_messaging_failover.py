@@ -50,8 +50,8 @@ def test_messages_expire_at_the_next_host_without_any_client(three):
     host, client = beside_the_host(three, message_ttl=2_000, **dead_letters)
     client.publish(b"m")
     three.kill(host)
-    three.run(15)
-    assert client.drain("dead") == [b"m"]
+    client.consume("dead")
+    assert bodies(client.take_at_least(1, within_s=15)) == [b"m"]
 
 
 def test_a_node_without_a_majority_blocks_its_publishers(three):
@@ -83,4 +83,5 @@ def test_a_dead_letter_that_is_not_stored_yet_outlives_its_host(three):
     three.run(2)
     three.kill(host)
     client.consume("dead")
-    assert bodies(client.take(20)) == [b"in the way", b"m"]
+    assert bodies(client.take_at_least(2, within_s=20)) == [b"in the way", b"m"]
+    assert client.take(3) == []

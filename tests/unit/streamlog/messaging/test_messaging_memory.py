@@ -52,8 +52,7 @@ def test_a_queue_whose_node_stops_leading_is_freed(three):
     parts = parts_of_a_used_queue(three, three.connect())
     for other in sorted({1, 2, 3} - {three.host_of("q")}):
         three.kill(other)
-    three.run(10)
-    assert list(parts) == []
+    three.wait(lambda: not parts, 10)
 
 
 def test_an_idle_publisher_does_not_keep_a_large_envelope(client):

@@ -7,6 +7,8 @@ from streamlog.queues.schedule import decisions
 from tests.support.simulated.locking_client import LockingClient
 from tests.support.simulated.messaging_world import numbered, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 Q = "topic mq.default.q"
 
 
@@ -44,18 +46,20 @@ def test_a_peek_is_limited_in_size_and_by_permissions_and_quotas(world):
     assert world.scheduler.now - began > 1.5
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_numbers_stay_valid_on_every_node_after_a_failover(three):
     LockingClient(three).entity().publish(b"a")
     first = LockingClient(three, host := three.host_of("q"))
-    before, (kept, cancelled) = first.peek(), first.schedule(b"kept", b"cancelled")
+    before, (kept, cancelled) = first.peek(), first.schedule(b"kept", b"cancelled", delay_ms=6_000)
     other = LockingClient(three, host % 3 + 1)
     three.kill(host)
     assert other.cancel(cancelled, 7) == other.cancel(cancelled, -1) == [True, False]
     assert other.peek() == before
-    three.run(32)
+    three.run(8)
     assert (values(other.peek()), other.cancel(kept)) == ([b"a", b"kept"], [False])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_whoever_may_send_to_a_queue_may_cancel_its_scheduled_messages(world):
     admin = LockingClient(world).entity()
     admin.queue("other")
@@ -74,6 +78,7 @@ def test_whoever_may_send_to_a_queue_may_cancel_its_scheduled_messages(world):
     assert (world.scheduler.now - began > 2, admin.drain()) == (True, [bytes(40_000)])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_refused_request_leaves_nothing_scheduled(world, monkeypatch):
     monkeypatch.setattr(decisions, "PENDING_MAX", 4)
     client = LockingClient(world).entity()

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 @pytest.fixture(params=["stored", "transient"])
 def declare(request, client):

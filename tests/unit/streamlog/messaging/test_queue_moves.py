@@ -8,6 +8,8 @@ from streamlog.model.internal_topics import QUEUES_TOPIC
 from streamlog.model.messaging.names import stored_name
 from tests.support.simulated.messaging_world import bodies, numbered
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 PAUSE_S = 0.2
 
 
@@ -63,6 +65,7 @@ def test_a_node_that_has_settled_all_its_messages_holds_nobody_up(three):
     assert bodies(consumer.take(PAUSE_S)) == [b"2"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_the_messages_of_a_node_that_does_not_report_are_not_overtaken(three):
     three.connect().queue()
     host = three.host_of("q")
@@ -72,9 +75,10 @@ def test_the_messages_of_a_node_that_does_not_report_are_not_overtaken(three):
     three.run(0.2)
     three.kill(host)
     survivor.consume()
-    assert bodies(survivor.take(15)) == numbered(0, 3)
+    assert bodies(survivor.take_at_least(3, within_s=15)) == numbered(0, 3)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_first_delivery_to_a_node_waits_for_the_commit_that_lists_it(three):
     """The queue is busy, so it would otherwise deliver before any commit."""
     three.connect().queue()
@@ -86,7 +90,7 @@ def test_a_first_delivery_to_a_node_waits_for_the_commit_that_lists_it(three):
     assert late.get().body == b"2"
     three.kill(host)
     first.consume()
-    again = first.take(15)[0]
+    again = first.take_at_least(1, within_s=15)[0]
     assert (again.body, again.redelivered) == (b"2", True)
 
 
@@ -100,6 +104,7 @@ def test_a_native_worker_keeps_a_lease_as_long_as_the_grace(three):
     assert bodies(client.take(PAUSE_S)) == [b"c"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeypatch):
     monkeypatch.setattr("streamlog.queues.intake.VERSION_WITH_QUEUE_RECIPIENTS", NEWEST_VERSION + 1)
     (client,) = consumers(three, nodes=[1])
@@ -112,6 +117,7 @@ def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeyp
 
 
 @pytest.mark.parametrize("is_host", [True, False])
+@pytest.mark.usefixtures("own_cluster")
 def test_a_node_that_stops_gracefully_passes_on_its_last_acknowledgements(three, is_host):
     three.connect().queue()
     host = three.host_of("q")

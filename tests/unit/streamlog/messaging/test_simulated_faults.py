@@ -58,11 +58,12 @@ def break_connections(world):
     for connection in list(world.fabric.connections.values()):
         connection.break_side(False, "connection reset")
         connection.break_side(True, "connection reset")
-    world.run(5)
+    world.run(1)
 
 
 @pytest.mark.parametrize("transient", [False, True])
 @pytest.mark.parametrize("is_taken_again", [False, True])
+@pytest.mark.usefixtures("shared_cluster")
 def test_an_acknowledgement_counts_after_its_link_has_broken(three, transient, is_taken_again):
     (near := three.connect(1)).queue(transient=transient)
     near.publish(b"once")
@@ -84,12 +85,13 @@ def test_a_connection_ends_if_a_snapshot_shows_that_its_exclusive_queue_is_gone(
     client.declare_queue("own", exclusive=True)
     assert not client.ended
     three.cluster.pause(three.node(3))
-    three.run(20)
+    three.wait(lambda: not three.parts(1).messaging.core.mirror.topology.queues, 20)
     three.cluster.resume(three.node(3))
-    three.run(10)
+    three.wait(lambda: bool(client.ended), 10)
     assert client.ended == ["LEADER_NOT_AVAILABLE"]
 
 
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_late_acknowledgement_frees_its_part_of_the_size_limit(three):
     (near := three.connect(1)).queue(max_length_bytes=8)
     near.publish(b"aaaa", b"bbbb")
@@ -123,6 +125,7 @@ def test_later_messages_wait_for_those_that_the_former_host_had_reserved(
 
 
 @pytest.mark.parametrize("transient", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgement(
     three, transient
 ):
@@ -148,6 +151,7 @@ def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgeme
 
 @pytest.mark.parametrize("transient", [False, True])
 @pytest.mark.parametrize("room", [0, 1, 3], ids="room-{}".format)
+@pytest.mark.usefixtures("shared_cluster")
 def test_a_repeated_batch_gets_the_answer_of_its_first_attempt(
     world, client, monkeypatch, transient, room
 ):

@@ -6,7 +6,6 @@ from itertools import count
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub import retained
 from streamlog.messaging.hub.rows import HubMessage
 from streamlog.messaging.session import SubscribeOptions
@@ -18,30 +17,39 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from tests.support.simulated.devices import Device, envelope, home_of, hub_node, hub_state, will
-from tests.support.simulated.messaging_world import MessagingWorld, numbered, reason_of
+from tests.support.simulated.messaging_world import numbered, reason_of
+from tests.support.simulated.sharing import is_shared
 from tests.unit.streamlog.messaging.test_bundle import commit
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 HUBS = (1, 2, 3)
 
 
+@pytest.fixture(scope="module")
+def node_settings():
+    return {"mqtt_session_partitions": 3, "mqtt_backlog_max_bytes": 50_000}
+
+
 @pytest.fixture
-def world():
-    with silence():
-        yield (
-            world := MessagingWorld(
-                nodes=3, mqtt_session_partitions=3, mqtt_backlog_max_bytes=50_000
-            )
-        )
-        world.dispose()
+def world(request, three):
+    """On the shared cluster, `at` uses a virtual host whose deletion ends the test's sessions."""
+    three.vhost = "/"
+    if is_shared(request):
+        three.vhost = "test"
+        three.on(1, three.definitions(three.vhost).create_vhost)
+    return three
 
 
 def name_at(world, hub, prefix="d", user="admin"):
-    return next(name for n in count() if home_of(world, name := f"{prefix}{n}", user) == hub)
+    names = (f"{prefix}{number}" for number in count())
+    return next(name for name in names if home_of(world, name, user, world.vhost) == hub)
 
 
 def at(world, hub, prefix="d", **options):
     """Connect a device whose home is this hub."""
-    return Device(world, name_at(world, hub, prefix, options.get("user", "admin")), **options)
+    name = name_at(world, hub, prefix, options.get("user", "admin"))
+    return Device(world, name, vhost=world.vhost, **options)
 
 
 def subscribers(world, pattern="a", **options):
@@ -63,6 +71,7 @@ def hold(monkeypatch, is_held):
     return held
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_each_node_keeps_its_share_and_its_death_disturbs_only_that(world):
     for number in range(30):
         Device(world, f"fleet{number}")
@@ -85,7 +94,8 @@ def test_each_node_keeps_its_share_and_its_death_disturbs_only_that(world):
     assert {hub: len(each.take(0)) for hub, each in devices.items()} == {
         hub: int(hub != lost) for hub in HUBS
     }
-    assert devices[lost].drain(5) == [b"m"]
+    world.wait(lambda: bool(devices[lost].outcomes), 5)
+    assert devices[lost].drain(1) == [b"m"]
 
 
 def test_a_publishers_messages_keep_their_order_on_all_ways(world):
@@ -162,6 +172,7 @@ def test_a_message_that_is_retained_during_a_subscription_replaces_the_fetched_o
     )
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_retained_message_that_was_fetched_does_not_come_again(world, monkeypatch):
     sender, device = at(world, 1), at(world, 2)
     (earlier := at(world, 2, "e")).subscribe()
@@ -201,8 +212,10 @@ def test_a_guest_ends_with_its_session_and_returns_its_messages(world, how):
     one.drop()
     if how == "clean start":
         at(world, 1, clean_start=True)
-    assert two.drain(1) == [b"m"] * (how != "expiry")
-    assert two.drain(3) == [b"m"] * (how == "expiry")
+    world.run(0.8)
+    assert two.drain() == [b"m"] * (how != "expiry")
+    world.run(3)
+    assert two.drain() == [b"m"] * (how == "expiry")
     assert len(hub_state(world).guests) == 1
 
 
@@ -211,7 +224,7 @@ def test_a_full_subscriber_refuses_on_every_way_and_a_commit_as_a_whole(world):
     full.drop()
     (sender := at(world, 3, "s")).publish(bytes(60_000))
     assert other.drain() == third.drain()
-    assert reason_of(world.on, 1, commit, world.connect(), "a") == "HUB_FULL"
+    assert reason_of(world.on, 1, commit, world.connect(vhost=world.vhost), "a") == "HUB_FULL"
     assert other.drain() == []
     for options in ({}, {"retain": 1}, {"qos": 2}, {"qos": 2}):
         assert sender.publish(b"m", **options) == ["HUB_FULL"]
@@ -219,13 +232,15 @@ def test_a_full_subscriber_refuses_on_every_way_and_a_commit_as_a_whole(world):
         again = sender.client.publisher.publish_repeated, envelope("a", **options), b"m"
         assert reason_of(sender.do, *again) == "HUB_FULL"
     full = at(world, 1)
-    assert len(full.drain(2)) == 1
+    assert len(full.drain()) == 1
+    world.run(2)
     assert sender.publish(b"m", qos=2) == ["OK"]
     assert (full.drain(), other.drain()) == ([b"m"], [b"m"] * 3)  # QoS 2 came once.
-    world.on(1, commit, world.connect(), "a", "a")
+    world.on(1, commit, world.connect(vhost=world.vhost), "a", "a")
     assert full.drain() == other.drain() == [b"a", b"a"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_message_between_hubs_arrives_once_although_its_answer_is_lost(world, monkeypatch):
     home_of(world)
     sender_hub = next(hub for hub in HUBS if hub_node(world, hub) != 1)
@@ -257,6 +272,7 @@ def test_a_late_deletion_does_not_remove_a_route_that_was_declared_since(world):
     assert (device.publish(b"m"), device.drain()) == (["OK"], [b"m"])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_older_sessions_stay_at_the_central_hub_until_they_end(world, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(HubDirectory, "_is_creation_due", lambda _: False)
@@ -279,17 +295,20 @@ def test_older_sessions_stay_at_the_central_hub_until_they_end(world, monkeypatc
     held.clear()
 
 
-def test_clients_connect_although_the_sessions_cannot_be_spread_yet(world):
+@pytest.mark.usefixtures("own_cluster")
+def test_clients_connect_although_the_sessions_cannot_be_spread_yet(world, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.transport.hub_directory.CREATION_RETRY_MS", 1_000)
     world.connect()
     world.kill(dead := hub_node(world) % 3 + 1)
     world.run(15)
     Device(world, node=dead % 3 + 1).drop()
     world.cluster.start(world.node(dead))
-    world.run(15)
+    world.run(4)
     assert home_of(world)
     assert Device(world).client.is_resumed
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_client_does_not_wait_long_for_controllers_that_do_not_answer(world, monkeypatch):
     world.connect()
     monkeypatch.setattr(world.parts(1).cluster, "create_topic", lambda *_, **__: asyncio.sleep(100))
@@ -299,7 +318,9 @@ def test_a_client_does_not_wait_long_for_controllers_that_do_not_answer(world, m
     assert (world.scheduler.now - began_s < 3, hub_state(world).session_count) == (True, 2)
 
 
-def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):
+@pytest.mark.usefixtures("own_cluster")
+def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world, monkeypatch):
+    monkeypatch.setattr("streamlog.messaging.transport.hub_client.CLEANUP_TIMEOUT_S", 2)
     world.user("u", "READ mqtt_topic a")
     world.on(1, world.definitions("v").create_vhost)
     at(world, 2, user="u").drop()

@@ -2,10 +2,14 @@
 
 from itertools import accumulate
 
+import pytest
+
 from streamlog.messaging.transport.link import QueueLink
 from streamlog.model.messaging.names import DIRECT_REPLY_TO
 from tests.support.simulated.messaging_world import bodies, numbered, reason_of
 from tests.support.simulated.queue_world import values
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 
 def subscribe(client, exchange, key="#"):
@@ -77,6 +81,7 @@ def test_a_delayed_exchange_routes_a_message_when_it_is_due(client):
     assert (bodies(client.take(2)), bodies(client.take(2))) == ([b"now"], [b"late"])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_direct_reply_crosses_nodes(three):
     asking, answering = three.connect(1), three.connect(2)
     answering.queue()
@@ -106,11 +111,13 @@ def test_a_queues_topic_is_trimmed_up_to_the_oldest_unsettled_message(world, cli
     world.wait(lambda: parts.cluster.view.topic("mq.default.q") is None)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_queue_does_not_take_over_a_users_topic(world, client):
     world.topic("mq.default.q")
     assert reason_of(client.queue) == "DECLARATION_CONFLICT"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_the_topic_and_the_native_queue_of_a_queue_are_protected(world, client):
     client.queue()
     calls: dict[str, dict[str, object]] = {
@@ -145,6 +152,7 @@ def test_deleting_a_virtual_host_ends_its_sessions_and_queues(world):
     world.wait(lambda: world.parts(1).cluster.view.topic("mq.shop.q") is None)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, request):
     monkeypatch.setattr("streamlog.messaging.hosts.log_store.SMALL_TRIMS_MAX", 1)
     world, client = map(request.getfixturevalue, ("world", "client"))
@@ -160,6 +168,7 @@ def test_small_trims_take_turns_and_a_large_one_does_not_wait(monkeypatch, reque
         assert [each.start for each in partitions] == starts
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_wide_fanout_copies_a_large_message_a_few_times_at_once(monkeypatch, request):
     monkeypatch.setattr("streamlog.messaging.transport.destinations.SENDING_BYTES_MAX", 250_000)
     client, store, changes = request.getfixturevalue("client"), QueueLink._store_batch, []

@@ -5,34 +5,25 @@ import weakref
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.connection.transaction import CommitBundle
 from streamlog.model.messaging.envelope import Envelope
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered, reason_of
+from tests.support.simulated.sharing import new_world
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 TOPIC = "mq.default.q"
 
 
-def _world(nodes, prepared=0):
-    with silence():
-        world = MessagingWorld(nodes=nodes, messaging_prepared_queues=prepared)
-        yield world
-        world.dispose()
-
-
-@pytest.fixture
-def world():
-    yield from _world(1)
-
-
-@pytest.fixture
-def three():
-    yield from _world(3)
+@pytest.fixture(scope="module")
+def node_settings():
+    return {"messaging_prepared_queues": 0}
 
 
 @pytest.fixture
 def two_prepared():
-    yield from _world(1, prepared=2)
+    with new_world(MessagingWorld, messaging_prepared_queues=2) as world:
+        yield world
 
 
 def stored(world):
@@ -69,6 +60,7 @@ def test_everything_but_a_message_leaves_the_queue_without_a_topic(world, client
     assert (bodies(client.take()), stored(world)) == ([b"m"], [TOPIC, TOPIC])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_consumers_keep_their_turns_and_first_messages_their_order(three):
     clients = [three.connect(node) for node in (1, 2, 3)]
     clients[0].queue()
@@ -76,12 +68,13 @@ def test_consumers_keep_their_turns_and_first_messages_their_order(three):
         each.consume()
     for index, each in enumerate(clients):
         each.send(*numbered(100 * index, 100 * index + 3))
-    three.run(5)
+    three.wait(lambda: sum(len(client.received) for client in clients) >= 9, 5)
     taken = [bodies(each.take()) for each in clients]
     assert [len(each) for each in taken] == [3, 3, 3]
     assert len({body for each in taken for body in each}) == 9
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_consumer_from_before_the_first_message_keeps_it_through_a_failover(three):
     three.connect().queue()
     host = host_node(three)
@@ -100,15 +93,17 @@ def test_a_consumer_from_before_the_first_message_keeps_it_through_a_failover(th
     assert (second.take(10), first.take()) == ([], [])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_the_first_message_is_stored_while_a_node_is_down(three):
     three.connect().queue()
     client = three.connect((host := host_node(three)) % 3 + 1)
     client.consume()
     three.kill(host)
     assert client.publish(b"m") == ["OK"]
-    assert bodies(client.take(5)) == [b"m"]
+    assert bodies(client.take_at_least(1, within_s=5)) == [b"m"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_waiting_consumer_follows_a_leader_that_moves(three):
     three.connect().queue()
     (client := three.connect(host := host_node(three))).consume()
@@ -121,6 +116,7 @@ def test_a_waiting_consumer_follows_a_leader_that_moves(three):
     assert bodies(client.take()) == [b"m"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_deposed_host_does_not_call_the_queue_empty(three):
     three.connect().queue()
     host = host_node(three)
@@ -133,6 +129,7 @@ def test_a_deposed_host_does_not_call_the_queue_empty(three):
     assert reason_of(three.on, host, store.claim_inherited, [b"receipt"]) != "OK"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_deletion_if_unused_waits_for_the_consumers_of_a_former_host(three):
     three.connect().queue("earlier")
     three.run(11)
@@ -204,6 +201,7 @@ def test_the_first_message_waits_while_too_few_nodes_seem_alive(world, client, m
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.usefixtures("own_cluster")
 def test_the_empty_store_is_freed_when_it_is_no_longer_needed(world, client, is_deleted):
     client.queue()
     store = weakref.ref(world.parts(1).messaging.core.hosts.running[TOPIC].backlog.store)

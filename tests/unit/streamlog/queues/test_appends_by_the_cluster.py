@@ -4,6 +4,8 @@ import pytest
 
 from streamlog.model.batch import CODEC_NONE, CODEC_ZSTD, iterate_frames
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 VALUE = b"compressible " * 300
 
 

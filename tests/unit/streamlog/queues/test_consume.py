@@ -7,6 +7,8 @@ from streamlog.v1 import queue_service_pb2 as pb
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import pushed, receipts, settlement, values
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 OK, ENDED, GONE = pb.SETTLE_RESULT_OK, pb.SETTLE_RESULT_LEASE_ENDED, pb.SETTLE_RESULT_GONE
 
 

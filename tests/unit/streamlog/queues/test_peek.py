@@ -2,16 +2,9 @@
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
-from tests.support.simulated.queue_world import QueueWorld, values
+from tests.support.simulated.queue_world import values
 
-
-@pytest.fixture
-def world():
-    with silence():
-        made = QueueWorld()
-        yield made
-        made.dispose()
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 
 def peek(world, count=10):

@@ -7,6 +7,8 @@ from streamlog.queues.core import postponed
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.queue_world import values
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 STUCK = [b"%d" % number for number in range(30)]
 
 

@@ -15,6 +15,8 @@ from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.queue_world import values
 from tests.support.tiers import tiered
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 ENDS = "acknowledged", "dead_letters", "expired", "deleted", "purged", "filtered"
 
 
@@ -38,7 +40,7 @@ def produce(world, records, partition=0, age_ms=0):
         first_timestamp_ms=at_ms,
         max_timestamp_ms=at_ms,
     )
-    entry = {"topic_id": 1, "batch": batch}
+    entry = {"topic_id": world.cluster.topic_id("t"), "batch": batch}
     stream = world.open("Produce", world.admin)
     (result,) = stream.ask(entries=[entry]).results
     stream.cancel()
@@ -47,7 +49,8 @@ def produce(world, records, partition=0, age_ms=0):
 
 
 def trim(world, offset, partition=0):
-    trims = [{"topic_id": 1, "partition": partition, "before_offset": offset}]
+    topic_id = world.cluster.topic_id("t")
+    trims = [{"topic_id": topic_id, "partition": partition, "before_offset": offset}]
     world.call("TrimPartitions", world.admin, trims=trims)
 
 
@@ -164,6 +167,7 @@ def test_the_counts_add_up_whatever_happens(make_world, seed):
     assert sent <= counted(world) <= sent + trims
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_the_counts_of_priorities_survive_a_restart(world):
     world.create(priority_levels=2, max_open=2)
     urgent = {"headers": [{"name": "priority", "value": b"1"}]}

@@ -12,6 +12,8 @@ from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import values
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 DENIED = "PERMISSION_DENIED"
 EVERYTHING = "ALL topic", "ALL group"
 EXPIRED = {"dead.letter.topic": "dlq", "dead.letter.expired": "true"}
@@ -39,7 +41,8 @@ def delivers(world):
 def stores_dead_letters(world):
     payload = RecordSet(records=[{"value": b"old", "expires_at_ms": 1}]).SerializeToString()
     batch = good_batch(payload=payload, uncompressed_bytes=len(payload))
-    world.open("Produce", world.admin).ask(entries=[{"topic_id": 1, "batch": batch}])
+    entry = {"topic_id": world.cluster.topic_id("t"), "batch": batch}
+    world.open("Produce", world.admin).ask(entries=[entry])
     return lambda: bool(world.dead_letters())
 
 
@@ -119,6 +122,7 @@ def test_the_owner_survives_snapshots_and_the_loss_of_every_node(make_world):
     assert (owner(world), values(world.receive(wait_ms=2_000))) == ("admin", [b"b"])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_node_that_may_have_missed_a_denial_runs_no_queue_with_an_owner(world):
     alice, parts = world.user("alice", *EVERYTHING), world.parts(1)
     parts.cluster.caught_up.clear()

@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.simulated.queue_world import pushed, receipts, values
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def send_at(world, *seconds):
     world.send(

@@ -11,6 +11,8 @@ from tests.support.processes.raw_client import good_batch
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import values
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def numbers(count):
     return [b"%d" % n for n in range(count)]
@@ -125,7 +127,8 @@ def test_expired_messages_are_not_delivered(world, kept):
         payload = RecordSet(records=[record]).SerializeToString()
         times = {"first_timestamp_ms": now_ms, "max_timestamp_ms": now_ms}
         batch = good_batch(payload=payload, uncompressed_bytes=len(payload), **times)
-        world.open("Produce", world.admin).ask(entries=[{"topic_id": 1, "batch": batch}])
+        entry = {"topic_id": world.cluster.topic_id("t"), "batch": batch}
+        world.open("Produce", world.admin).ask(entries=[entry])
     world.run(3)
     assert values(world.receive()) == [b"9"]
     assert values(world.dead_letters()) == [b"0", b"2"] * kept
@@ -155,6 +158,7 @@ def test_purged_and_deleted_queues_take_no_old_receipt(world):
     assert [each.status.leased for each in world.call("ListQueues", world.admin).queues] == [5]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_records_that_left_the_cache_are_read_again(world, monkeypatch):
     monkeypatch.setattr(topic_access, "CACHE_BYTES", 0)
     world.create()
@@ -234,6 +238,7 @@ def test_a_wrong_definition_makes_nothing(world, wrong, told):
     assert not world.call("ListQueues", world.admin).queues
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_listing_makes_no_topic(world):
     assert not world.call("ListQueues", world.admin).queues
     assert world.outcome("DescribeTopic", world.admin, name="__queues") == "UNKNOWN_TOPIC"

@@ -45,7 +45,10 @@ from streamlog.model.errors import Reason, StreamlogError
 from tests.support.processes.grpc_channel import GrpcChannel
 from tests.support.processes.node_certificates import shared_config
 
-pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
+pytestmark = [
+    pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture"),
+    pytest.mark.usefixtures("cached_certificate_loading"),
+]
 
 LIMIT = 1 << 20
 PATIENCE_S = 60

@@ -14,8 +14,8 @@ class Waiting(Server):
 
 
 @pytest.fixture
-async def server(tmp_path):
-    await (server := Waiting(tmp_path / "certs")).start("mqtt-mtls")
+async def server(server_root):
+    await (server := Waiting(server_root)).start("mqtt-mtls")
     server.may_read.clear()
     yield server
     await server.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
@@ -27,6 +28,12 @@ OK = b"HTTP/1.0 200 OK\r\n\r\n"
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     for bound in ("TOKEN_WAIT_S", "FETCH_TIMEOUT_S", "REFETCH_PAUSE_S"):
         monkeypatch.setattr(oidc, bound, PATIENCE_S)
+
+
+@pytest.fixture(autouse=True)
+def no_system_cas(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Spare each fetch the parsing of the system's CAs, none of which has signed a test's provider."""
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
 
 
 @pytest.fixture

@@ -49,7 +49,10 @@ from streamlog.model import log_limit
 from streamlog.model.settings.node import NodeConfig
 from streamlog.tools.certs import authority, directory
 
-pytestmark = pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture")
+pytestmark = [
+    pytest.mark.filterwarnings("ignore:Overriding the .event_loop_policy. fixture"),
+    pytest.mark.usefixtures("cached_certificate_loading"),
+]
 
 PATIENCE_S = 60
 PATIENCE_MS = PATIENCE_S * 1_000
@@ -154,7 +157,6 @@ class World:
 
     def __init__(self, root: Path, undo: AsyncExitStack, log: pytest.LogCaptureFixture) -> None:
         self.root, self.undo, self._log = root, undo, log
-        directory.init(root, {1: [HOST], 2: [HOST], 3: ["elsewhere.test"]}, ["admin"])
 
     async def node(self, node_id: int, address: str = f"{HOST}:0", **settings: Any) -> Node:
         usual: dict[str, Any] = {
@@ -201,7 +203,10 @@ def event_loop_policy(request: pytest.FixtureRequest) -> Any:
 
 @pytest.fixture
 async def world(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    init_certificates: Callable[..., None],
 ) -> AsyncIterator[World]:
     """Patient with a slow machine. However connections end, the loop has no error to report."""
     options = (("grpc.min_reconnect_backoff_ms", PATIENCE_MS), *grpc_transport.CHANNEL_OPTIONS)
@@ -215,6 +220,7 @@ async def world(
     caplog.set_level(logging.INFO, "streamlog.adapters")
     errors: list[object] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+    init_certificates(tmp_path / "certs", {1: [HOST], 2: [HOST], 3: ["elsewhere.test"]}, ["admin"])
     async with AsyncExitStack() as undo:
         yield World(tmp_path / "certs", undo, caplog)
     await asyncio.sleep(0.01)

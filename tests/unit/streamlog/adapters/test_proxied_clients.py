@@ -12,8 +12,8 @@ FRAME = b"\0\0\0\1!"
 
 
 @pytest.fixture
-async def server(tmp_path):
-    yield (server := Server(tmp_path / "certs"))
+async def server(server_root):
+    yield (server := Server(server_root))
     await server.close()
 
 

@@ -16,8 +16,8 @@ from tests.support.tcp_server import HOST, Server, until
 
 
 @pytest.fixture
-async def server(tmp_path):
-    yield (server := Server(tmp_path / "certs"))
+async def server(server_root):
+    yield (server := Server(server_root))
     await server.close()
 
 

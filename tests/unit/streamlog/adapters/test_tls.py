@@ -24,9 +24,9 @@ from streamlog.tools.certs import authority, directory
 
 
 @pytest.fixture
-def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
+def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, init_certificates) -> NodeConfig:
     """Of node 1, whose certs.dir is the working directory."""
-    directory.init(tmp_path, {1: ["127.0.0.1"], 2: ["127.0.0.1"]})
+    init_certificates(tmp_path, {1: ["127.0.0.1"], 2: ["127.0.0.1"]})
     monkeypatch.chdir(tmp_path / "node-1")
     return NodeConfig(certs_dir=".")
 
@@ -188,7 +188,7 @@ async def test_files_are_read_again_in_time_or_when_asked(
     ],
 )
 async def test_a_reload_must_not_lose_an_advertised_host(
-    tmp_path, caplog, advertised, before, after, is_taken
+    tmp_path, caplog, init_certificates, advertised, before, after, is_taken
 ):
     def install(host):
         pair = authority.issue_certificate(
@@ -197,7 +197,7 @@ async def test_a_reload_must_not_lose_an_advertised_host(
         (tmp_path / "node-1/server.key").write_bytes(pair.key_pem)
         (tmp_path / "node-1/server.crt").write_bytes(pair.certificate_pem)
 
-    directory.init(tmp_path, {1: ["127.0.0.1"]})
+    init_certificates(tmp_path, {1: ["127.0.0.1"]})
     install(before)
     config = NodeConfig(certs_dir=str(tmp_path / "node-1"), advertised=f"{advertised}:9092")
     certificates = NodeCertificates(config)

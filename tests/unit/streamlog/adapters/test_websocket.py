@@ -31,8 +31,8 @@ class Echo(Server):
 
 
 @pytest.fixture
-async def server(tmp_path):
-    yield (server := Echo(tmp_path / "certs"))
+async def server(server_root):
+    yield (server := Echo(server_root))
     await server.close()
 
 

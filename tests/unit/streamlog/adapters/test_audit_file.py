@@ -61,7 +61,8 @@ def test_old_files_are_bounded(path: Path, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("how", ["nocreate", "create", "copytruncate"])
-async def test_it_follows_logrotate(path: Path, how: str) -> None:
+async def test_it_follows_logrotate(path: Path, how: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit_file, "WRITE_INTERVAL_S", 0.01)
     with closing(AuditFile(path)) as audit:
         audit.write({"n": 1})
         await until(path.read_bytes)

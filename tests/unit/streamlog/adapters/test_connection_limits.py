@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import socket
-from collections.abc import AsyncIterator
+import time
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any
 
@@ -13,13 +15,14 @@ import grpc
 import pytest
 
 from replication.ports import CallFailed, IncomingCall, ServerStream, Service, StatusCode
-from streamlog.adapters.grpc import connection_limits
+from streamlog.adapters.grpc import accepted_sockets, connection_limits
 from streamlog.adapters.grpc import server as grpc_server
-from streamlog.adapters.grpc.accepted_sockets import AcceptedSocketFinder
+from streamlog.adapters.grpc.accepted_sockets import AcceptedSocket, AcceptedSocketFinder
 from tests.support.patience import PATIENCE_S, until
 
 LOGIN = (("authorization", "Bearer good"),)
 OTHER_LOGIN = (("authorization", "Bearer other"),)
+PATIENCE_MS = int(PATIENCE_S * 1_000)
 MIB = bytes(1 << 20)
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 """With empty settings: all that an idle client has sent."""
@@ -70,6 +73,38 @@ class World(AsyncExitStack):
         return made
 
 
+class LimiterClock:
+    """Replaces the module `time` in the limiter, so that a test can skip a waiting time."""
+
+    thread_time = staticmethod(time.thread_time)
+    skipped_s = 0.0
+
+    def monotonic(self) -> float:
+        return time.monotonic() + self.skipped_s
+
+    async def skip_until(self, condition: Callable[[], bool]) -> None:
+        """Keep ending the grace period of all connections until the condition holds."""
+        async with asyncio.timeout(PATIENCE_S):
+            while not condition():
+                self.skipped_s += PATIENCE_S
+                await asyncio.sleep(0.01)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> LimiterClock:
+    clock = LimiterClock()
+
+    def accepted_now(*fields: Any) -> AcceptedSocket:
+        accepted = AcceptedSocket(*fields)
+        accepted.first_seen_at_s = clock.monotonic()
+        return accepted
+
+    monkeypatch.setattr(connection_limits, "time", clock)
+    monkeypatch.setattr(accepted_sockets, "AcceptedSocket", accepted_now)
+    monkeypatch.setattr("streamlog.model.log_limit.LOG_WINDOW_S", math.inf)
+    return clock
+
+
 def is_closed(connection: socket.socket) -> bool:
     try:
         with suppress(ConnectionError):
@@ -88,7 +123,7 @@ def reasons(caplog: pytest.LogCaptureFixture) -> list[str]:
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     monkeypatch.setattr(connection_limits, "SWEEP_PAUSE_RANGE_S", (0.02, 0.02))
     monkeypatch.setattr(connection_limits, "ANONYMOUS_BYTES_MAX", 4 << 20)
-    monkeypatch.setattr(connection_limits, "ANONYMOUS_IDLE_S", 600)
+    monkeypatch.setattr(connection_limits, "ANONYMOUS_IDLE_S", math.inf)
     monkeypatch.setattr("streamlog.adapters.grpc.options.KEEPALIVE_INTERVAL_MS", 600_000)
     async with World() as made:
         yield made
@@ -180,36 +215,37 @@ async def test_open_anonymous_calls_start_a_sweep_at_once(
 
 
 async def test_a_connection_that_never_logs_in_is_closed(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: World, clock: LimiterClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await world.listen()
     user, probe = world.channel(), world.channel()
     before = await peer(user, LOGIN), await peer(probe)
     idle = world.idle()
-    monkeypatch.setattr(connection_limits, "ANONYMOUS_IDLE_S", 3)
+    monkeypatch.setattr(connection_limits, "ANONYMOUS_IDLE_S", 3 * PATIENCE_S)
     async with asyncio.timeout(PATIENCE_S):
         while not is_closed(idle):
             await peer(probe)
+            clock.skipped_s += PATIENCE_S
             await asyncio.sleep(0.05)
     assert (await peer(user, LOGIN), await peer(probe)) == before
 
 
-async def test_anonymous_connections_leave_half_to_users(world: World) -> None:
-    await world.listen(connections_max=10, handshake_timeout_ms=1_000)
+async def test_anonymous_connections_leave_half_to_users(world: World, clock: LimiterClock) -> None:
+    await world.listen(connections_max=10, handshake_timeout_ms=PATIENCE_MS)
     other, crowd = world.idle(), [world.idle("127.0.0.2") for _ in range(9)]
-    await until(lambda: sum(map(is_closed, crowd)) == 5)
+    await clock.skip_until(lambda: sum(map(is_closed, crowd)) == 5)
     assert not is_closed(other)
 
 
 @pytest.mark.parametrize("logins", [True, False])
 async def test_connections_of_an_address_are_bounded(
-    world: World, logins: bool, caplog: pytest.LogCaptureFixture
+    world: World, clock: LimiterClock, logins: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await world.listen(logins=logins, connections_per_address=2, handshake_timeout_ms=2_000)
+    await world.listen(logins=logins, connections_per_address=2, handshake_timeout_ms=PATIENCE_MS)
     before = await peer(user := world.channel(), LOGIN)
     await asyncio.sleep(0.1)
     other, crowd = world.idle("127.0.0.2"), [world.idle() for _ in range(5)]
-    await until(lambda: sum(map(is_closed, crowd)) == 4)
+    await clock.skip_until(lambda: sum(map(is_closed, crowd)) == 4)
     assert reasons(caplog) == ["over open.connections.per.address"]
     assert await peer(user, LOGIN) == before
     assert not is_closed(other)

@@ -106,7 +106,7 @@ async def test_operators_are_answered_later_and_at_no_cost() -> None:
             client.connect(("127.0.0.1", server.port))
             client.sendall(b"GET /nothing HTTP/1.0\r\n\r\n")
             began_s, used_s = time.monotonic(), time.process_time()
-            await asyncio.sleep(1)
+            await asyncio.sleep(0.5)
             share = (time.process_time() - used_s) / (time.monotonic() - began_s)
         answered = await asyncio.to_thread(client.recv, 1_000)
     await server.stop()

@@ -59,6 +59,7 @@ async def server(node: Node, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[O
     """It waits long enough for tests on a busy machine, unless one says otherwise."""
     for bound in ("REQUEST_TIMEOUT_SECONDS", "LOOP_TIMEOUT_SECONDS", "RESPONSE_TIMEOUT_SECONDS"):
         monkeypatch.setattr(operations_server, bound, float(PATIENCE_S))
+    monkeypatch.setattr(operations_server, "POLL_SECONDS", 0.005)
     made = OperationsServer((HOST, 0), node.answer)
     made.start()
     yield made
@@ -195,9 +196,9 @@ async def test_a_slow_client_is_let_go(
 ) -> None:
     """Silence, half a request, or a byte now and then do not keep a thread: the whole request has
     one deadline."""
-    monkeypatch.setattr(operations_server, "REQUEST_TIMEOUT_SECONDS", 0.3)
+    monkeypatch.setattr(operations_server, "REQUEST_TIMEOUT_SECONDS", 0.1)
     assert (
-        await asyncio.wait_for(asyncio.to_thread(raw, server, *sent, pause_s=0.05), PATIENCE_S)
+        await asyncio.wait_for(asyncio.to_thread(raw, server, *sent, pause_s=0.02), PATIENCE_S)
         == b""
     )
 

@@ -1,8 +1,10 @@
 """A client cannot make a node hold more memory than the limits allow."""
 
 import gc
+from collections import Counter
 from random import Random
 
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.protocols.mqtt import packets
 from streamlog.protocols.mqtt.packets import encode_packet
 from tests.support.simulated.mqtt_world import (
@@ -61,12 +63,16 @@ def test_a_reader_that_stays_behind_is_closed_if_the_node_needs_memory(world, mo
 
 def test_closed_connections_are_freed_without_the_garbage_collector(world):
     def alive():
-        names = [f"{type(each).__module__}.{type(each).__name__}" for each in gc.get_objects()]
+        counts = Counter(map(type, gc.get_objects()))
         kinds = ("Connection", "Publishing", "Output", "Login", "Channel", "Client", "Session")
-        return sorted(n for n in names if n.startswith("streamlog.") and n.endswith(kinds))
+        return {
+            cls: count
+            for cls, count in counts.items()
+            if str(cls.__module__).startswith("streamlog.") and cls.__name__.endswith(kinds)
+        }
 
-    world.mqtt("t")
-    gc.collect()
+    with silence():  # This also collects what is left of the nodes of earlier tests.
+        world.mqtt("t")
     gc.disable()
     try:
         before = alive()

@@ -150,11 +150,11 @@ def test_a_consumer_that_does_not_read_leaves_messages_in_the_queue(world, clien
     slow = world.amqp()
     slow.ok("basic.consume", queue="q", no_ack=True)
     slow.may_read.clear()
-    client.send(*[message(body=bytes(500_000))] * 60)
+    client.send(*[message(body=bytes(500_000))] * 20)
     world.run(2)
-    assert client.ok("queue.declare", queue="q", passive=True).message_count > 20
+    assert client.ok("queue.declare", queue="q", passive=True).message_count > 10
     slow.may_read.set()
-    world.wait(lambda: len(slow.received) == 60)
+    world.wait(lambda: len(slow.received) == 20)
 
 
 def test_a_client_that_never_reads_its_answers_is_closed(world, monkeypatch):

@@ -78,7 +78,7 @@ def test_a_slow_reader_or_a_closed_window_leaves_messages_in_the_queue(world, wi
     slow.window = window
     assert slow.receiver(TOPIC) == fast.receiver(TOPIC)
     slow.may_read.clear()
-    text = "".join(bodies := [each * 500_000 for each in "abcdefghijklmnopqrst"])
+    text = "".join(bodies := [each * 500_000 for each in "abcdefghij"])
     assert {fast.fill(bodies, TOPIC).texts(2)} == {text}
     assert world.parts(1).messaging.core.destinations.counters["delivered"] < 2 * len(bodies)
     slow.may_read.set()

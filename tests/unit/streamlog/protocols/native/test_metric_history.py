@@ -127,6 +127,7 @@ async def test_a_node_that_hangs_or_refuses_is_left_out(world):
         assert {each.node_id for each in await world.admin.metric_history()} == {1}
 
 
+@pytest.mark.parametrize("world", [1], indirect=True)
 @simulated
 async def test_what_can_not_be_meant_is_refused(world):
     with pytest.raises(TopicUnknown):

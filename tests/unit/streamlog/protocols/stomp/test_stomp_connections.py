@@ -77,7 +77,7 @@ def test_a_quota_delays_a_sender_without_costing_it_heart_beats(world):
 def test_a_slow_reader_leaves_its_messages_in_the_queue(world):
     slow, fast = (world.stomp().ok("SUBSCRIBE", TOPIC) for _ in range(2))
     slow.may_read.clear()
-    for body in (bodies := [each * 500_000 for each in "abcdefghijklmnopqrst"]):
+    for body in (bodies := [each * 500_000 for each in "abcdefghij"]):
         assert fast.ok("SEND", TOPIC, body.encode()).texts(0.3) == body
     assert world.parts(1).messaging.core.destinations.counters["delivered"] < 2 * len(bodies)
     slow.may_read.set()

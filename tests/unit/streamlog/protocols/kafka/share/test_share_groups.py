@@ -253,9 +253,11 @@ def test_leases_and_acknowledgements_outlast_the_coordinator(three):
     assert b.fetch() == {held: b"held"}
 
 
-@pytest.mark.parametrize(
-    ("batches", "code"),
-    [
+def test_a_partition_with_a_wrong_acknowledgement_changes_nothing(world):
+    world.create()
+    world.fill(b"0", b"1")
+    first = min((a := Member(world)).fetch())
+    for batches, code in (
         ([(0, 2**62, [ACCEPT])], Code.INVALID_RECORD_STATE),
         ([(0, 0, [ACCEPT]), (5, 5, [ACCEPT])], Code.INVALID_RECORD_STATE),
         ([(1, 1, [ACCEPT]), (0, 0, [ACCEPT])], Code.INVALID_REQUEST),
@@ -263,14 +265,9 @@ def test_leases_and_acknowledgements_outlast_the_coordinator(three):
         ([(1, 0, [ACCEPT])], Code.INVALID_REQUEST),
         ([(0, 1, [ACCEPT] * 3)], Code.INVALID_REQUEST),
         ([(0, 1, [ACCEPT, 4])], Code.INVALID_REQUEST),
-    ],
-)
-def test_a_partition_with_a_wrong_acknowledgement_changes_nothing(world, batches, code):
-    world.create()
-    world.fill(b"0", b"1")
-    first = min((a := Member(world)).fetch())
-    assert a.acknowledge(*((first + i, first + j, types) for i, j, types in batches)) == code
-    assert world.status().leased == 2
+    ):
+        answer = a.acknowledge(*((first + i, first + j, types) for i, j, types in batches))
+        assert (answer, world.status().leased) == (code, 2), batches
     assert a.acknowledge((first, first + 1, [ACCEPT])) == 0
 
 

@@ -8,6 +8,8 @@ from streamlog.protocols.amqp1.values import DescribedValue
 from tests.support.simulated.amqp1_world import message, summary
 from tests.support.tiers import tiered
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 TOPIC = "/topic/a"
 
 
@@ -36,6 +38,7 @@ def test_a_window_holds_back_frames_and_the_answer_to_a_drain(world):
     assert (peer.flows[-1].drain, world.left()) == (True, "bc")
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_sender_gets_more_credit_and_may_abort_or_presettle(world):
     link = (peer := world.amqp1()).sender()
     peer.tell("transfer", b"junk", handle=link, delivery_id=7, more=True)

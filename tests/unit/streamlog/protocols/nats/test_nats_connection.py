@@ -7,21 +7,19 @@ from dataclasses import replace
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import Quota, User
 from tests.support.simulated.nats_world import NatsWorld, pub
 from tests.support.simulated.queue_world import values
 from tests.support.simulated.redis_world import CLOSED
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 NO_RESPONDERS = "HMSG r 1 16 16\r\nNATS/1.0 503\r\n\r\n"
 
 
-@pytest.fixture
-def world(request):
-    with silence():
-        world = NatsWorld(nodes=getattr(request, "param", 1))
-        yield world
-        world.dispose()
+@pytest.fixture(scope="module")
+def world_class():
+    return NatsWorld
 
 
 def test_operations_take_effect_in_their_order(world):
@@ -132,6 +130,7 @@ def test_an_idle_client_learns_of_a_new_address(world):
     assert json.loads(info.removeprefix("INFO"))["connect_urls"][2] == moved
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_node_stops_as_soon_as_its_warned_clients_have_left(world):
     client = world.nats(protocol=1)
     world.cluster.stop(world.node(1))
@@ -162,6 +161,7 @@ def test_a_pong_never_hides_a_refusal(world):
     assert (error[:24], end, other.drain()) == ("-ERR 'Message Not Stored", CLOSED, [b"kept"])
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_pong_follows_the_messages_that_wait_for_a_quota(world):
     reader = world.nats(world.user("ann", "READ mqtt_topic #"))
     world.alter(Quota("ann", fetch_bytes_per_second=50_000))
@@ -195,6 +195,7 @@ def test_a_request_from_a_queues_client_is_answered(world):
     assert reply.headers == {"x-nats-CC": "x", "n": "2"}
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_violation_leaves_the_connection_open_until_its_user_is_removed(world):
     world.connect().queue()
     ann = world.nats(world.user("ann", "READ mqtt_topic a/#", "WRITE mqtt_topic a/b"))
@@ -210,6 +211,7 @@ def test_a_violation_leaves_the_connection_open_until_its_user_is_removed(world)
     assert ann.do() == ["-ERR 'User Authentication Revoked'", CLOSED]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_nothing_works_without_a_login(world):
     for line in "SUB a 1", "PUB a 9999", "CONNECT {}", 'CONNECT {"user":"admin","pass":"no"}':
         assert world.socket().do(line) == ["-ERR 'Authorization Violation'", CLOSED]
@@ -225,6 +227,7 @@ def test_only_a_client_that_ignores_pings_is_stale(world, monkeypatch):
     assert silent.do() == ["PING", "PING", "-ERR 'Stale Connection'", CLOSED]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_ended_subscriptions_and_connections_are_freed(world):
     client = world.nats()
     client.do("SUB a 1", "UNSUB 1 1", "SUB r 2", "UNSUB 2 1", "SUB c 3", pub("a"), pub("b r"))

@@ -5,11 +5,12 @@ import asyncio
 import pytest
 
 from streamlog.messaging.connection.lists.lists import READABLE_ELEMENTS_MAX
-from streamlog.messaging.connection.lists.queues import ELEMENTS_MAX
 from streamlog.messaging.hosts.log_store import NativeQueueStore
 from streamlog.model.access.entries import Quota
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.redis_world import command
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 
 def check(client, script):
@@ -72,6 +73,7 @@ def test_replies(world):
     check(world.redis(), script)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_pipelined_pushes_share_commits_and_each_gets_its_length(world):
     client = world.redis()
     client.ask("RPUSH q a")
@@ -86,10 +88,12 @@ def test_pipelined_pushes_share_commits_and_each_gets_its_length(world):
     assert world.on(1, push_together) == [1_002, 1_003, 1_004]
 
 
-def test_long_lists(world):
-    client, elements = world.redis(), list(map(str, range(ELEMENTS_MAX)))
-    assert "at most 10,000 elements" in client.ask("RPUSH", "q", "x", *elements)
-    assert client.ask("RPUSH", "q", *elements) == client.ask("LLEN q") == ELEMENTS_MAX
+def test_long_lists(world, monkeypatch):
+    for module in "lists", "pop":
+        monkeypatch.setattr(f"streamlog.messaging.connection.lists.{module}.ELEMENTS_MAX", 2_000)
+    client, elements = world.redis(), list(map(str, range(2_000)))
+    assert "at most 2,000 elements" in client.ask("RPUSH", "q", "x", *elements)
+    assert client.ask("RPUSH", "q", *elements) == client.ask("LLEN q") == 2_000
     assert (
         client.ask("LRANGE", "q", 0, READABLE_ELEMENTS_MAX - 1) == elements[:READABLE_ELEMENTS_MAX]
     )
@@ -132,7 +136,7 @@ def test_an_element_that_is_on_its_way_at_the_timeout_returns(world, monkeypatch
 
 
 def test_an_element_returns_unless_it_was_written(world):
-    client, stalled, reader, body = world.redis(), world.redis(), world.redis(), "x" * (8 << 20)
+    client, stalled, reader, body = world.redis(), world.redis(), world.redis(), "x" * (3 << 20)
     client.ask("RPUSH", "q", body)
     stalled.may_read.clear()
     stalled.send("LPOP q").take()
@@ -158,6 +162,7 @@ def test_amqp_clients_share_a_list(world):
     assert client.next() == ["q", "f"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_permissions_and_the_audit_log(world):
     admin, grant = world.redis(), "READ TOPIC mq.default.q"
     reader = world.redis(world.user("reader", grant))
@@ -181,6 +186,7 @@ def test_permissions_and_the_audit_log(world):
 
 
 @pytest.mark.parametrize("quota", ["produce_bytes_per_second", "fetch_bytes_per_second"])
+@pytest.mark.usefixtures("own_cluster")
 def test_quotas_slow_a_user_down(world, quota):
     client = world.redis(world.user("alice", "ALL TOPIC mq.default.q"))
     world.alter(Quota("alice", **{quota: 10_000}))

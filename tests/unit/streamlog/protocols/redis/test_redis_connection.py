@@ -5,6 +5,8 @@ import gc
 import weakref
 from random import Random
 
+import pytest
+
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.access.entries import User
 from streamlog.model.cluster_version import VERSION_WITH_STREAMS
@@ -14,6 +16,8 @@ from streamlog.protocols.redis.commands import RedisCommand
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import PASSWORD
 from tests.support.simulated.redis_world import CLOSED, RedisWorld, command
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 NO_LOGIN = "-NOAUTH Authentication required."
 
@@ -39,6 +43,7 @@ def test_a_batch_runs_nothing_if_a_command_cannot_be_queued(world, monkeypatch):
     assert client.pipeline("MULTI", "CLIENT GETNAME", "EXEC")[-1] == [None]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_only_a_valid_login_admits_commands(world):
     client, key = world.socket(), world.user("ann")
     for line in "PING", "HELLO 3", "MULTI", "SUBSCRIBE a":
@@ -99,6 +104,7 @@ def test_malformed_input_ends_the_connection_after_the_earlier_replies(world):
     assert len(world.redis().write(b"PUT / HTTP/1.1\r\nHost: a\r\nPING\r\n").take()) == 1
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_replies_do_not_pile_up_before_a_login(world, caplog):
     (client := world.socket()).may_read.clear()
     client.write(b"x\n" * 30_000).take()
@@ -115,6 +121,7 @@ def test_the_decoder_never_reads_an_argument_twice():
         )
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_no_arguments_cause_an_internal_error(world):
     rng, client = Random(1), world.redis()
     odd = "", "0", "1", "-1", "a", "*", "[", "$", ">", "9" * 30, "é" * 200, "\udcff\r\n", "COUNT"
@@ -142,6 +149,7 @@ def test_a_blocked_command_ends_at_its_timeout_or_when_the_client_leaves(world, 
     assert not world.parts(1).messaging.sessions
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_connection_is_freed_without_the_garbage_collector(world):
     client = world.redis(version=3)
     client.pipeline("SUBSCRIBE a", "PUBLISH b m", "SELECT 1", "MULTI", "GET a")

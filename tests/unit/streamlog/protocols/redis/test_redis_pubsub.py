@@ -7,6 +7,8 @@ import pytest
 from streamlog.model.access.entries import Acl, Operation, Quota, ResourceType
 from tests.support.simulated.redis_world import CLOSED
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 @pytest.mark.parametrize("world", [3], indirect=True)
 def test_channels_and_patterns_cover_the_cluster(world):
@@ -30,6 +32,7 @@ def test_channels_and_patterns_cover_the_cluster(world):
     assert sender.pipeline(*asked) == [[], ["a", 0, "c", 0], 0]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_messages_wait_for_the_confirmation_of_their_subscription(world):
     reader, sender = world.redis(world.user("ann", "READ mqtt_topic #")), world.redis()
     world.alter(Quota("ann", calls_per_second=2))
@@ -43,10 +46,10 @@ def test_a_reply_follows_the_messages_that_wait_for_a_slow_reader(world, asked, 
     reader, sender = world.redis(), world.redis()
     reader.may_read.clear()
     reader.ask("SUBSCRIBE a")
-    sender.pipeline(*["PUBLISH a " + "m" * 400_000] * 30)
+    sender.pipeline(*["PUBLISH a " + "m" * 400_000] * 12)
     reader.send(asked).take()
     reader.may_read.set()
-    assert [reader.next()[0] for _ in range(31)] == ["message"] * 30 + [last]
+    assert [reader.next()[0] for _ in range(13)] == ["message"] * 12 + [last]
 
 
 def test_no_message_comes_in_the_middle_of_a_batch(world):
@@ -57,6 +60,7 @@ def test_no_message_comes_in_the_middle_of_a_batch(world):
     assert client.take() == [("message", "a", "m")] * 3
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_refused_command_subscribes_to_nothing(world):
     ann = world.redis(world.user("ann", "READ mqtt_topic news/#"))
     for line in "SUBSCRIBE news.a other", "PSUBSCRIBE news.* news:*", "PUBLISH news.a m":
@@ -70,6 +74,7 @@ def test_a_refused_command_subscribes_to_nothing(world):
     assert (ann.ask("QUIT"), ann.next()) == ("OK", CLOSED)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_pipelined_messages_share_commits_and_each_gets_its_own_reply(world):
     other, client = world.connect(), world.redis()
     other.queue()

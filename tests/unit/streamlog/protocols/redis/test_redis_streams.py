@@ -10,6 +10,8 @@ from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.queues.topic_access import TopicAccess
 from tests.support.simulated.redis_world import command
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 three_nodes = pytest.mark.parametrize("world", [3], indirect=True)
 
 
@@ -30,6 +32,7 @@ def leader(world, node=1):
     return core.topic_access._calls.leader_of((core.view.topic("s").topic_id, 0))
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_ranges_agree_with_a_comparison_of_ids(world):
     client, added = world.redis(), []
     for _ in range(3):
@@ -50,6 +53,7 @@ def test_ranges_agree_with_a_comparison_of_ids(world):
     assert info["first-entry"] == [added[1], ["n", "1"]]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_trims_are_shared_and_take_effect_before_the_reply(world, monkeypatch):
     client, trims, trim = world.redis(), [], TopicAccess.trim_now
 
@@ -187,6 +191,7 @@ def test_a_refused_command_creates_nothing(world):
         assert why in client.ask(line)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_each_command_needs_its_permission_and_changes_are_audited(world):
     writer = world.redis(world.user("writer", "WRITE TOPIC s"))
     reader = world.redis(world.user("reader", "READ TOPIC s"))
@@ -203,6 +208,7 @@ def test_each_command_needs_its_permission_and_changes_are_audited(world):
 
 
 @pytest.mark.parametrize("quota", ["produce_bytes_per_second", "fetch_bytes_per_second"])
+@pytest.mark.usefixtures("own_cluster")
 def test_quotas_slow_a_user_down(world, quota):
     client = world.redis(world.user("alice", "ALL TOPIC s"))
     world.alter(Quota("alice", **{quota: 10_000}))

@@ -5,6 +5,8 @@ import pytest
 from tests.support.simulated.redis_world import command
 from tests.unit.streamlog.messaging.test_bundle import hold_commits
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def execute(client, *lines):
     return client.pipeline("MULTI", *lines, "EXEC")[-1]
@@ -33,6 +35,7 @@ def test_each_write_gets_the_reply_that_it_would_get_alone(world):
     assert (client.ask("LRANGE l 0 -1"), client.ask("XPENDING in g")[0]) == (list("0123"), 0)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_writes_to_one_key_need_no_transaction(world):
     client = world.redis()
     added = execute(client, "XADD s * a 1", "XADD s * a 2")
@@ -91,6 +94,7 @@ def test_a_node_that_dies_during_exec_leaves_all_of_it_or_nothing(world):
 
 
 @pytest.mark.parametrize("in_multi", [True, False])
+@pytest.mark.usefixtures("own_cluster")
 def test_only_one_of_two_clients_is_told_that_it_has_acknowledged_an_entry(
     world, monkeypatch, in_multi
 ):

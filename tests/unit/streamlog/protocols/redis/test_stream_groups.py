@@ -6,16 +6,20 @@ from random import Random
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.messaging.connection.streams import group_reading, groups
 from streamlog.messaging.connection.streams.groups import group_queue_name
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.core import pending
 from streamlog.queues.core.definition import check_queue_name
+from streamlog.queues.stream_groups import pages
 from streamlog.queues.stream_groups.pages import PAGE_ENTRIES_MAX
 from tests.support.simulated.backup_world import BackupWorld
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.queue_world import values
 from tests.support.simulated.redis_world import RedisWorld
 from tests.support.simulated.stream_group_failover import ask_during_failover
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 BLOCKED = "XREADGROUP GROUP g {} COUNT 1 BLOCK 0 STREAMS s >"
 
@@ -53,10 +57,13 @@ def test_blocked_readers_are_served_in_order_and_one_that_left_gets_nothing(worl
     assert not any(each.send(BLOCKED.format(n)).take() for n, each in enumerate(readers))
     assert status(world).waiting_receivers == 3
     gone.leave()
+    world.run(0.2)  # Otherwise the entries may reach the node before the end of the connection.
+    assert status(world).waiting_receivers == 2
     assert add(redis, 2) == [at for each in others for at in ids(each.next())]
     assert status(world).waiting_receivers == 0
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_reader_that_leaves_during_the_commit_gives_its_entry_back(world, redis):
     reader, (queue,) = world.redis(), world.parts(1).queues.coordinators.running_queues()
     assert reader.send(BLOCKED.format("bob")).take() == []
@@ -109,6 +116,7 @@ def test_trimmed_entries_stay_pending_until_they_are_claimed(redis):
     assert read(redis) == [d]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_only_idle_entries_are_claimed_and_none_times_out(world, redis):
     a, b = add(redis, 2)
     read(redis)
@@ -142,19 +150,22 @@ def test_a_group_at_a_future_id_skips_the_entries_before_it(world, redis):
     assert add(redis) == read(redis)
 
 
-def test_long_replies_are_complete_and_any_topic_can_have_a_group(world, redis):
-    world.send(*[b"x"] * 600)
+def test_long_replies_are_complete_and_any_topic_can_have_a_group(world, redis, monkeypatch):
+    for module in pages, group_reading, groups:
+        monkeypatch.setattr(module, "PAGE_ENTRIES_MAX", 50)
+    world.send(*[b"x"] * 60)
     world.send(b"y" * 700_000)
     world.send(b"z" * 700_000, b"last")
     redis.ask("XGROUP CREATE t g 0")
-    assert len(taken := read(redis, key="t")) == 603
+    assert len(taken := read(redis, key="t")) == 63
     assert taken == read(redis, after=0, key="t") == [e[0] for e in redis.ask("XRANGE t - +")]
-    assert taken[:550] == [each[0] for each in redis.ask("XPENDING t g - + 550")]
-    assert redis.ask("XAUTOCLAIM t g b 0 0 COUNT 550 JUSTID") == [taken[550], taken[:550], []]
+    assert taken[:55] == [each[0] for each in redis.ask("XPENDING t g - + 55")]
+    assert redis.ask("XAUTOCLAIM t g b 0 0 COUNT 55 JUSTID") == [taken[55], taken[:55], []]
     assert redis.ask("XCLAIM", "t", "g", "c", 0, *taken, "JUSTID") == taken
-    assert redis.ask("XACK", "t", "g", *taken) == 603
+    assert redis.ask("XACK", "t", "g", *taken) == 63
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_pipelined_acknowledgements_share_commits(world, redis):
     add(redis, 30)
     taken, (coordinator,) = read(redis), world.parts(1).queues.coordinators.coordinators()
@@ -222,6 +233,7 @@ def test_native_workers_and_operators_share_the_queue(world, redis):
 
 
 @pytest.mark.usefixtures("redis")
+@pytest.mark.usefixtures("own_cluster")
 def test_each_command_needs_its_permissions_and_changes_are_audited(world):
     looking = ["XPENDING s g", "XINFO CONSUMERS s g"]
     taking = ["XREADGROUP GROUP g a STREAMS s >", "XACK s g 1", "XCLAIM s g a 0 1"]
@@ -293,17 +305,19 @@ def test_bad_input_is_refused_by_name(redis):
 
 
 def test_different_groups_have_different_valid_queues():
-    groups = [b"", b"b.c", b"c", b":", b"_3a", b"\xff" * 255, b"\xff" * 254]
+    group_names = [b"", b"b.c", b"c", b":", b"_3a", b"\xff" * 255, b"\xff" * 254]
     names = {
-        group_queue_name(topic, group) for topic in ("a", "a.b", "t" * 249) for group in groups
+        group_queue_name(topic, group) for topic in ("a", "a.b", "t" * 249) for group in group_names
     }
-    assert len(names) == 3 * len(groups)
+    assert len(names) == 3 * len(group_names)
     for name in names:
         check_queue_name(name)
 
 
-@pytest.mark.parametrize("count", [pending.DELETED_AT_ONCE, pending.DELETED_AT_ONCE + 1])
-def test_a_consumer_with_many_entries_is_deleted_whole(redis, count):
+@pytest.mark.parametrize("count", [10, 11])
+def test_a_consumer_with_many_entries_is_deleted_whole(redis, monkeypatch, count):
+    for module in pending, groups:
+        monkeypatch.setattr(module, "DELETED_AT_ONCE", 10)
     assert add(redis, count) == read(redis)
     assert redis.ask("XGROUP DELCONSUMER s g ann") == count
     assert (redis.ask("XINFO CONSUMERS s g"), redis.ask("XPENDING s g")[0]) == ([], 0)

@@ -25,6 +25,8 @@ from tests.support.simulated.amqp1_world import message, summary
 from tests.support.simulated.servicebus_world import tokens
 from tests.support.tiers import tiered
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 DEAD, DUE = "q/$DeadLetterQueue", "x-opt-scheduled-enqueue-time"
 
 
@@ -187,6 +189,7 @@ def random_arguments(rng, received):
 
 
 @pytest.mark.parametrize("seed", tiered(range(20), quick=1))
+@pytest.mark.usefixtures("own_cluster")
 def test_random_input_causes_no_defect_and_leaves_nothing_behind(world, seed, caplog, monkeypatch):
     rng, holdings = Random(seed), list[ConnectionMemory]()
 

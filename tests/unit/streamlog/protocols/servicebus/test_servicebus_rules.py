@@ -2,8 +2,12 @@
 
 from uuid import uuid4
 
+import pytest
+
 from streamlog.model.messaging.names import stored_name
 from streamlog.protocols.servicebus import rules
+
+pytestmark = pytest.mark.usefixtures("shared_cluster")
 
 PATH = "news/subscriptions/s"
 

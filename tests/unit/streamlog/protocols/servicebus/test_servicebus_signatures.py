@@ -13,6 +13,8 @@ from streamlog.protocols.servicebus import scopes
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.closed_world import acl
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 
 def id_of(key):
     return key.split("_")[1]
@@ -32,6 +34,7 @@ def key(world):
     return world.entity().api_key("admin", shared_access=True)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_signature_logs_in_with_the_permissions_of_its_key(world):
     world.entity().user("ann", "WRITE topic mq.default.q")
     key = world.api_key("ann", shared_access=True)
@@ -43,6 +46,7 @@ def test_a_signature_logs_in_with_the_permissions_of_its_key(world):
     assert isinstance(ann.receiver(), int)
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_only_the_log_says_why_a_signature_is_refused(world, key):
     peer, answers = world.stranger(), set()
     tokens = [
@@ -71,6 +75,7 @@ def test_a_signature_is_no_bearer_token(world, key):
     assert world.peer().log_in(signed(world, key)) == 1
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_a_signature_opens_only_the_entities_below_its_resource(world, key):
     peer = world.entity("qq").bus(signed(world, key, "Q")).fill("a")
     assert isinstance(peer.receiver("q/$DeadLetterQueue"), int)
@@ -133,6 +138,7 @@ def test_the_resources_of_a_connection_are_limited(world, key, monkeypatch):
     assert answers == ["200", "403", "200", "400"]
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_wrong_signatures_occupy_the_login_slots_of_their_address(world, key):
     peer, began_s = world.stranger(), world.scheduler.now
     for _ in range(25):
@@ -147,6 +153,7 @@ def test_where_logins_are_optional_the_id_of_a_key_makes_a_login(world, key):
     assert world.stranger().put_token(signed(world, key, sig="x")).startswith("401")
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_an_older_cluster_stores_no_key_with_shared_access(monkeypatch, request):
     release_with(monkeypatch, VERSION_WITH_SHARED_ACCESS - 1)
     world = request.getfixturevalue("world")

@@ -4,6 +4,8 @@ import pytest
 
 from tests.support.simulated.stomp_world import frame
 
+pytestmark = pytest.mark.usefixtures("shared_cluster")
+
 NAMED = {"activemq.subscriptionName": "n"}
 
 

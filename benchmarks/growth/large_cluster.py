@@ -45,6 +45,7 @@ def count_messages(nodes: int) -> dict[str, float]:
             return simulated.measure()
         finally:
             simulated.dispose()
+            del simulated  # Otherwise `silence` could not collect it.
 
 
 class _LargeCluster:

@@ -127,7 +127,7 @@ class SharedLoop:
 
 
 class LoopCalls:
-    """One blocking client object's handle on the shared event loop, which runs its calls there."""
+    """Runs the calls of one blocking client object on the shared event loop, and waits for them."""
 
     def __init__(self, what: str) -> None:
         self._name_in_errors = what

@@ -83,7 +83,7 @@ class PrefixTable(ConditionTable[bytes, Target]):
 
 
 class NotEqualTable(EqualTable[Target]):
-    """Conditions that hold if no value equals the operand."""
+    """An index of the `!=` conditions on one field. It finds those that a record's values all pass."""
 
     __slots__ = ()
 

@@ -541,9 +541,9 @@ class StoreRecovery:
 
 
 def _is_newer_replica(creation: GroupCreation | None, group: GroupReplay) -> bool:
-    """Return whether `creation` is a newer replica that has replaced the lost replica `group`.
+    """Return whether a journal's creation record is that of a successor to a lost replica.
 
-    The deletion of the old replica was then in an unreadable part of the journal.
+    Replay meets this if the record that deleted the lost replica is in a damaged part of the journal.
     """
     return (
         creation is not None

@@ -17,7 +17,7 @@ RERUNS ?= 0
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages blocking-client proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
-  test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
+  test-all test-faults test-simulated test-protocols protocols-lane-1 protocols-lane-2 test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-suites exhaustive-sqs \
   test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console compatibility docs pictures wheels release sanitize crash-states storm soak fuzz bench bench-tiered cluster clean
 
 help:
@@ -109,6 +109,8 @@ lint: install  ## Check formatting, lint rules, types and import layers.
 REPORT = -rfEsR --reruns $(RERUNS) --durations=20
 PYTEST = $(BIN)/pytest -n $(JOBS) --dist worksteal $(REPORT)
 LONG = $(PYTEST) -m "long and not exhaustive"
+# In a protocol's suite, QUICK=1 selects the long tier and SLOW=1 the exhaustive one.
+SELECTION = $(if $(QUICK),-m "not exhaustive") $(if $(SLOW),-m exhaustive) $(if $(ONLY),-k "$(ONLY)")
 # These need no port and no clock, so CI runs them in the background.
 SIMULATED := $(patsubst %,tests/integration/test_%.py,simulation planted_bugs crash_states) tests/properties
 # --ignore has no effect on a folder that is in `testpaths`.
@@ -119,8 +121,7 @@ test: install  ## Run the quick tests, in under five minutes. Needs only Python 
 
 check: lint test  ## Run `lint` and `test`. Do this before each commit.
 
-test-long: test-faults test-simulated test-sqs test-console  ## Run the tests that CI adds: real processes, faults and simulated clusters.
-	$(MAKE) test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs compatibility QUICK=1
+test-long: test-faults test-simulated test-protocols  ## Run the tests that CI adds: real processes, faults and simulated clusters.
 
 test-faults: install
 	$(LONG) $(NOT_SIMULATED)
@@ -128,21 +129,52 @@ test-faults: install
 test-simulated: install
 	$(LONG) $(SIMULATED)
 
-# Optimizing takes the compilers minutes, and no rate is recorded here.
-test-exhaustive: export CARGO_PROFILE_RELEASE_OPT_LEVEL = 0
-test-exhaustive: export CMAKE_BUILD_TYPE = None
-test-exhaustive: install  ## Run the tests that CI leaves out: more faults and seeds, other languages, a real Kafka.
+# These suites mostly wait, so two run at a time. Those that install the same broker share a lane.
+test-protocols: install
+	$(MAKE) --keep-going --jobs=2 --output-sync=recurse protocols-lane-1 protocols-lane-2 QUICK=1
+
+protocols-lane-1:
+	$(MAKE) --keep-going --jobs=1 test-amqp test-stomp test-jms test-servicebus test-nats compatibility
+
+protocols-lane-2:
+	$(MAKE) --keep-going --jobs=1 test-console test-sqs test-mqtt test-pubsub test-redis test-pairs
+
+# The exhaustive tier has ten parts, and CI runs one of them for each commit. Single tests and outside
+# suites are dealt out by their names. These targets install or build much, so each stays whole.
+PARTS := 0 1 2 3 4 5 6 7 8 9
+SUITES_0 := test-clients
+SUITES_1 := test-kafka
+SUITES_2 := test-amqp
+SUITES_3 := test-mqtt
+SUITES_4 := test-stomp test-nats
+SUITES_5 := test-jms
+SUITES_6 := test-pubsub test-redis
+SUITES_7 := test-servicebus
+SUITES_8 := test-lowest
+SUITES_9 := exhaustive-sqs
+ifneq ($(filter-out $(PARTS),$(PART)),)
+$(error PART must be one of $(PARTS), and not $(PART))
+endif
+EXHAUSTIVE = $(PYTEST) -m exhaustive $(if $(PART),--part=$(PART))
+
+test-exhaustive: install  ## Run the slowest tests: more faults and seeds, other languages, a real Kafka. PART=0 runs a tenth.
 	$(MAKE) --keep-going --jobs=2 --output-sync=target exhaustive-simulated exhaustive-real
 
 # These use the CPU time that the tests on real processes leave while they wait.
 exhaustive-simulated: install
-	nice -n 19 $(PYTEST) -m exhaustive $(SIMULATED)
+	nice -n 19 $(EXHAUSTIVE) $(SIMULATED)
 
 exhaustive-real: install
-	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-sqs test-lowest test-clients test-kafka test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus compatibility
+	$(MAKE) --keep-going --jobs=1 exhaustive-faults exhaustive-suites
 
 exhaustive-faults: install
-	$(PYTEST) -m exhaustive $(NOT_SIMULATED)
+	$(EXHAUSTIVE) $(NOT_SIMULATED)
+
+# Optimizing takes the compilers minutes, and no rate is recorded here.
+exhaustive-suites: export CARGO_PROFILE_RELEASE_OPT_LEVEL = 0
+exhaustive-suites: export CMAKE_BUILD_TYPE = None
+exhaustive-suites: install
+	$(MAKE) --keep-going --jobs=1 $(foreach part,$(or $(PART),$(PARTS)),$(SUITES_$(part))) compatibility SLOW=1
 
 test-all: test test-long test-exhaustive  ## Run `test`, `test-long` and `test-exhaustive`.
 
@@ -196,27 +228,24 @@ test-sqs exhaustive-sqs: install
 test-amqp: install
 	test -x $(VENV)/amqp/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/amqp
 	$(BIN)/uv pip install --quiet --python $(VENV)/amqp --group amqp-clients $(if $(QUICK),,--group proton) --editable '.[server]'
-	$(VENV)/amqp/bin/python -m pytest -p no:xdist $(REPORT) $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/amqp
+	$(VENV)/amqp/bin/python -m pytest -p no:xdist $(REPORT) $(SELECTION) tests/amqp
 
 # Run MQTT clients against a real Mosquitto and against streamlog, in a network with only loopback.
 # Needs Debian 12, micromamba, npm and iproute2. QUICK and ONLY work as for test-amqp.
 test-mqtt: install
 	$(BIN)/python -m tests.mqtt.install
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/mqtt
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/mqtt
 
 # Run STOMP clients against a real RabbitMQ and against streamlog, in a network with only loopback.
 test-stomp: install
 	$(BIN)/python -m tests.stomp.install $(if $(QUICK),--quick)
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/stomp
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/stomp
 
 # Run Qpid JMS and go-amqp against ActiveMQ Artemis and against streamlog, in a network with only
 # loopback. Needs a JDK, Maven, Go and iproute2.
 test-jms: install
 	$(BIN)/python -m tests.jms.programs
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/jms
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/jms
 
 # Run Google's client against the Pub/Sub gateway, in a network with only
 # loopback. Needs iproute2.
@@ -224,26 +253,22 @@ test-pubsub: install
 	test -x $(VENV)/pubsub/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/pubsub
 	$(BIN)/uv pip install --quiet --python $(VENV)/pubsub --group pubsub-clients --editable '.[server,pubsub]' \
 	  $$($(BIN)/pip freeze --all | grep -E '^(pytest|hypothesis)')
-	$(BIN)/python -m tests.support.processes.isolated $(VENV)/pubsub/bin/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/pubsub
+	$(BIN)/python -m tests.support.processes.isolated $(VENV)/pubsub/bin/pytest -p no:xdist $(REPORT) $(SELECTION) tests/pubsub
 
 # Run redis-py and redis-cli against Redis and against streamlog, in a network with
 # only loopback. Needs micromamba and iproute2.
 test-redis: install
 	$(BIN)/python -m tests.redis.install
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/redis
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/redis
 
 # Run nats-py against NATS and against streamlog, in a network with only loopback. Needs apt-get and iproute2.
 test-nats: install
 	$(BIN)/python -m tests.nats.install
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/nats
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/nats
 
 # Run Microsoft's Service Bus client against streamlog, in a network with only loopback. Needs iproute2.
 test-servicebus: install
-	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) \
-	  $(if $(QUICK),-m "not exhaustive") $(if $(ONLY),-k "$(ONLY)") tests/servicebus
+	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) $(SELECTION) tests/servicebus
 
 # Send a message between every pair of protocols, in a network with only loopback. Needs npm and iproute2.
 test-pairs: install
@@ -251,7 +276,7 @@ test-pairs: install
 	$(BIN)/python -m tests.support.processes.isolated $(BIN)/pytest -p no:xdist $(REPORT) tests/pairs
 
 compatibility: install  ## Run other projects' test suites against real clusters: SUITE=name, QUICK=1, ONLY=regex, ORIGINAL=1.
-	$(BIN)/python -m tests.outside $(SUITE) $(if $(QUICK),--quick) $(if $(ORIGINAL),--original) $(if $(ONLY),--only '$(value ONLY)')
+	$(BIN)/python -m tests.outside $(SUITE) $(if $(QUICK),--quick) $(if $(PART),--part=$(PART)) $(if $(ORIGINAL),--original) $(if $(ONLY),--only '$(value ONLY)')
 
 # Test the console in a browser. Needs Chromium and nginx.
 test-console: install

@@ -23,7 +23,7 @@ from jepsen_like.sim.ports.scheduler import silence
 from streamlog.tools import local_cluster
 from tests.support import skips
 from tests.support.processes.forked_commands import ForkedProcess
-from tests.support.tiers import QUICK, assign_tier, has_no_quick_test
+from tests.support.tiers import PART_COUNT, QUICK, assign_tier, has_no_quick_test, part_of
 
 settings.register_profile(
     "repeatable",
@@ -53,6 +53,12 @@ pytest.MonkeyPatch().setattr(
 )
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--part", type=int, choices=range(PART_COUNT), help="Run a tenth of the selected tests."
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(skips)
 
@@ -63,6 +69,11 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     assign_tier(item)
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if (part := config.getoption("part")) is not None:
+        items[:] = [item for item in items if part_of(item.nodeid) == part]
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -13,6 +13,7 @@ from tests.outside import expectations, page, running
 from tests.outside.expectations import Comparison
 from tests.outside.running import BrokenRun
 from tests.outside.suite import PASSED, Outcomes, folder_of, load, names
+from tests.support.tiers import PART_COUNT
 
 FAILURE_CHARACTERS_SHOWN = 600
 
@@ -67,7 +68,13 @@ def main(arguments: list[str]) -> int:
     """Run the command, and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.outside", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help="By default, all suites run.")
-    parser.add_argument("--quick", action="store_true", help="Run the suites that CI runs.")
+    parser.add_argument("--quick", action="store_true", help="Run the suites that CI always runs.")
+    parser.add_argument(
+        "--part",
+        type=int,
+        choices=range(PART_COUNT),
+        help="Run every tenth suite, from this one on.",
+    )
     parser.add_argument("--original", action="store_true", help="Test the original brokers.")
     parser.add_argument(
         "--only", default="", metavar="REGEX", help="Run the tests whose ids contain a match."
@@ -82,7 +89,7 @@ def main(arguments: list[str]) -> int:
         parser.error(f"{options.only!r} is not a regular expression: {error}.")
     chosen = chosen or [
         name
-        for name in names()
+        for name in (names() if options.part is None else names()[options.part :: PART_COUNT])
         if (load(name).quick or not options.quick) and (load(name).original or not options.original)
     ]
 

@@ -81,7 +81,7 @@ class Suite:
     original: Original | None = None
     """This is None if the original cannot run on one machine, as with a cloud's service."""
     quick: bool = False
-    """Whether CI runs the suite. It must take under a minute, and pass on a busy machine."""
+    """Whether CI always runs the suite. It must take under a minute, and pass on a busy machine."""
     timeout_s: float = 1_800
 
 

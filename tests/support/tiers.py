@@ -6,12 +6,14 @@
 | long       | `make test-long`       | `-m "long and not exhaustive"`      |
 | exhaustive | `make test-exhaustive` | `-m exhaustive`                     |
 
-CI runs the first two, and `make test-all` runs all three. docs/internals/testing.md describes them.
+CI runs the first two and a tenth of the third, and `make test-all` runs all three.
+docs/internals/testing.md describes them.
 """
 
 from __future__ import annotations
 
 import re
+import zlib
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -37,6 +39,13 @@ LONG_FOLDERS = {
 """Folders of tests/ whose tests are long, unless they have the mark `quick`."""
 EXHAUSTIVE_FOLDERS = {"clients", "engines", "kafka"}
 """Folders of tests/ whose tests are all exhaustive."""
+PART_COUNT = 10
+"""The exhaustive tier has this many parts, which the Makefile lists too."""
+
+
+def part_of(test_id: str) -> int:
+    """Return the part to which a test belongs. Adding or removing other tests does not change it."""
+    return zlib.crc32(test_id.encode()) % PART_COUNT
 
 
 def assign_tier(item: pytest.Item) -> None:

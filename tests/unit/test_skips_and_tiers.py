@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.skips import ALLOWED
+from tests.support.tiers import PART_COUNT, part_of
 
 ROOT = Path(__file__).parents[2]
 SKIPPING = f"""
@@ -100,3 +101,32 @@ def test_a_target_runs_each_folder_of_tests(pytestconfig):
     makefile, by_default = (ROOT / "Makefile").read_text(), pytestconfig.getini("testpaths")
     paths = [f"tests/{folder}" for folder in folders]
     assert [path for path in paths if path not in by_default and path not in makefile] == []
+
+
+@pytest.mark.long
+def test_each_test_is_in_exactly_one_part():
+    def collect(*options):
+        path = "tests/integration/test_planted_bugs.py"
+        command = [sys.executable, "-m", "pytest", "--collect-only", "-m", "exhaustive", path]
+        done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, check=True)
+        return [line for line in done.stdout.decode().splitlines() if line.startswith(path)]
+
+    whole = collect()
+    assert {part_of(test_id) for test_id in whole} == set(range(PART_COUNT))
+    assert collect("--part=0") == [test_id for test_id in whole if part_of(test_id) == 0]
+
+
+def test_the_parts_together_run_every_suite_of_the_exhaustive_tier():
+    makefile = (ROOT / "Makefile").read_text()
+    suites_by_part = dict(re.findall(r"(?m)^SUITES_(\d+) := (.*)$", makefile))
+    assert list(suites_by_part) == [str(part) for part in range(PART_COUNT)]
+    assert f"% {PART_COUNT}))" in (ROOT / ".ci/run").read_text()
+    targets = " ".join(suites_by_part.values()).split()
+    folders = {
+        path.relative_to(ROOT).parts[1]
+        for path in ROOT.glob("tests/*/**/test_*.py")
+        if re.search(r"mark\.exhaustive|tiered\(", path.read_text())
+    }
+    dealt_by_name = {"integration", "queues", "compatibility", "properties", "unit", "architecture"}
+    for folder in (folders | {"clients", "kafka"}) - dealt_by_name:
+        assert f"test-{folder}" in targets or f"exhaustive-{folder}" in targets

@@ -160,6 +160,7 @@ async def test_a_disk_that_is_too_small_is_refused_by_numbers(
 ) -> None:
     """Before anything of a node is there."""
     monkeypatch.setenv("STREAMLOG_DISK_RESERVE_BYTES", str(150 << 20))
+    monkeypatch.setenv("STREAMLOG_JOURNAL_FILE_BYTES", str(64 << 20))
     cluster = LocalCluster(file_system, nodes=1)
     try:
         with pytest.raises(CommandFailed, match=r"MiB are free .* needs 342 before"):

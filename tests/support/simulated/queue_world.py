@@ -41,7 +41,7 @@ class QueueWorld(ClosedWorld):
         if topic != self._new_topics.get(topic.name):
             return False
         partition = self.parts(1).data.partitions.find(topic.topic_id, 0)
-        if partition.start or (frames := partition.read_nowait(0, 1 << 20)) is None:
+        if partition.start or (frames := partition.read_nowait(partition.start, 1 << 20)) is None:
             return False
         return all(header.control for _, header in iterate_frames(frames))
 

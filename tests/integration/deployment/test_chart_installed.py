@@ -30,7 +30,9 @@ def kubeconfig(tmp_path_factory):
 
 @pytest.fixture
 def namespace(kubeconfig):
-    return Namespace(kubeconfig)
+    yield (created := Namespace(kubeconfig))
+    # A load balancer holds random node ports, which a later test may ask for.
+    created.kubectl("delete", "services", "--all", "--wait=false")
 
 
 @pytest.fixture

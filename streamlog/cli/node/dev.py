@@ -107,6 +107,9 @@ def run_dev_cluster(
     """Run a local cluster until Ctrl-C.
 
     The command also serves the console and the REST API of the schema registry.
+
+    The cluster's data is deleted when it stops. To keep the data, give the same --data-dir at every
+    start, and repeat --protocols too.
     """
     extra_protocols = chosen_protocols(protocols or ())
     if data_dir is not None:
@@ -122,12 +125,23 @@ def run_dev_cluster(
         return
     with tempfile.TemporaryDirectory(prefix="streamlog-dev-") as temporary_directory:
         _run_until_stopped(
-            nodes or NODES_DEFAULT, Path(temporary_directory), port, extra_protocols, secure=secure
+            nodes or NODES_DEFAULT,
+            Path(temporary_directory),
+            port,
+            extra_protocols,
+            secure=secure,
+            is_temporary=True,
         )
 
 
 def _run_until_stopped(
-    node_count: int, directory: Path, port: int, protocols: list[str], *, secure: bool
+    node_count: int,
+    directory: Path,
+    port: int,
+    protocols: list[str],
+    *,
+    secure: bool,
+    is_temporary: bool = False,
 ) -> None:
     from streamlog.adapters import process
 
@@ -194,7 +208,8 @@ def _run_until_stopped(
                         lines.append(await serve_pubsub(cluster, pubsub_port, stack))
                         if stops_at_hangup:  # The gateway's certificate has taken the signal.
                             process.on_reload_signal(stop.set)
-                    typer.echo("\n".join([*lines, startup_text(cluster, profile)]))
+                    lines.append(startup_text(cluster, profile, is_temporary=is_temporary))
+                    typer.echo("\n".join(lines))
                     await monitor_nodes(cluster, stop, warnings)
                     typer.echo("stopping")
         finally:
@@ -273,12 +288,13 @@ async def _start_server(
         return await serve(0)
 
 
-def startup_text(cluster: LocalCluster, profile: str | None) -> str:
+def startup_text(cluster: LocalCluster, profile: str | None, *, is_temporary: bool = False) -> str:
     """Return the start-up text, which says what is running and how to connect."""
     nodes = cluster.addresses
     target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
     ca = shlex.quote(str(cluster.ca_file))
     token = shlex.quote(str(cluster.token_file))
+    deletion_note = "  (deleted on exit; use --data-dir to keep data)" if is_temporary else ""
     login_lines = [
         f"TLS and logins are on; the password of {ADMIN} is in {cluster.password_file}",
         f"Programs connect with the CA and an API key of {ADMIN}:",
@@ -286,7 +302,7 @@ def startup_text(cluster: LocalCluster, profile: str | None) -> str:
     ]
     return "\n".join(
         [
-            f"{format_count(len(nodes), 'node')} serving; data in {cluster.directory}",
+            f"{format_count(len(nodes), 'node')} serving; data in {cluster.directory}{deletion_note}",
             *(f"  node {node}  {address}" for node, address in nodes.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
             *([f"  {KAFKA_LOGIN_PROPERTIES} ssl.ca.location={ca}"] if cluster.secure else []),

@@ -272,8 +272,8 @@ def _print_restore_summary(
         f"{'would restore' if dry_run else 'restored'} backup {manifest.number} of"
         f" {format_utc_time(manifest.taken_at_ms)}: {counts_text or 'nothing that the cluster lacks'}"
     )
-    if dry_run:
-        text += "; if keys were erased, the restore skips their records, so it stores fewer"
+    if dry_run and plan.has_erasures:
+        text += "; the restore skips the records of erased keys, so it may store fewer"
     elif erased_count:
         text += f"; left out {format_count(erased_count, 'record', grouped=True)} of erased keys"
     content = {

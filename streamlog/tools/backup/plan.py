@@ -99,6 +99,8 @@ class RestorePlan:
     existing_topic_ids: dict[int, int] = field(default_factory=dict)
     """The ids in the cluster of the backup's topics that need no restoring, by their saved ids."""
     notes: list[str] = field(default_factory=list)
+    has_erasures: bool = False
+    """Whether the backups or the cluster know of key erasures under the name of a planned topic."""
 
     @property
     def is_resumed(self) -> bool:

@@ -138,6 +138,11 @@ class Restorer:
         for erasure in (*state.erasures, *cluster_erasures):
             erasure.ClearField("number")
             self._erasures_by_topic.setdefault(erasure.topic, []).append(erasure)
+        plan.has_erasures = any(
+            name in self._erasures_by_topic
+            for topic in plan.topics
+            for name in (topic.saved.topic.name, topic.name)
+        )
         # The cluster keeps them, in case an older backup from another location is restored later.
         serialized_erasures = {
             erasure.SerializeToString(deterministic=True) for erasure in cluster_erasures

@@ -5,6 +5,8 @@ from random import Random
 import pytest
 
 from streamlog.backup import erasures, frames
+from streamlog.cli.backup.restore import _print_restore_summary
+from streamlog.cli.output import OutputFormat
 from streamlog.cluster import membership_rules
 from streamlog.tools.backup import partition_copy
 from streamlog.tools.backup.repository import manifest_name
@@ -186,6 +188,20 @@ def test_an_erasure_applies_to_every_backup_but_not_to_later_records(make_world,
     assert target.saved(number=2) == [*kept, (2, b"secret-key", b"later")]
     world.save(full=True)
     assert target.saved(number=1) == kept
+
+
+def test_a_dry_run_mentions_erasures_only_if_its_topics_have_some(world, capsys):
+    def summary(topic, new_name):
+        plan = world.restore(topics=[topic], new_name=new_name, kinds=())
+        _print_restore_summary(plan, 0, OutputFormat.TABLE, dry_run=True)
+        return capsys.readouterr().out
+
+    world.put((b"k", b"erased"))
+    world.save()
+    assert summary("c", "before").endswith(": 1 topic, 1 record\n")
+    erase(world, b"k")
+    assert "skips the records of erased keys" in summary("c", "after")
+    assert "erased" not in summary("t", "other")
 
 
 def test_an_erasure_from_a_restored_topic_applies_to_its_backup(world):

@@ -118,7 +118,17 @@ class ClusterOptionsWithoutLogin(OptionGroup):
         options = {"ca_file": self.ca_file, "tls": self.tls}
         texts = security.merge_security_settings(options, os.environ, target.profile_security)
         trust = {key: text for key, text in texts.items() if key in options}
-        return target.bootstrap, security.build_security(trust, ask=False)
+        variable_keys = security.keys_set_by_variables(options, os.environ)
+        tls_settings = security.build_security(trust, ask=False, from_variables=variable_keys)
+        if "ca_file" in variable_keys:  # The server would name an unusable file by its flag.
+            from streamlog.client.connections.real_environment import build_environment
+
+            try:
+                build_environment(target.bootstrap, tls_settings, None)
+            except ValueError as error:
+                message = security.replace_argument_names(str(error), variable_keys)
+                raise CommandFailed(message, EXIT_USAGE) from None
+        return target.bootstrap, tls_settings
 
 
 def install_hint_if_missing(extra_name: str, *modules: str) -> str:

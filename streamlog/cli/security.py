@@ -105,8 +105,9 @@ def build_security(
                 arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
         return Security(**arguments)
     except ValueError as error:
-        message = _replace_argument_names_with_variables(str(error), from_variables)
-        raise CommandFailed(replace_argument_names_with_flags(message), EXIT_USAGE) from None
+        raise CommandFailed(
+            replace_argument_names(str(error), from_variables), EXIT_USAGE
+        ) from None
 
 
 def _check_variables_name_one_login(keys: Collection[str]) -> None:
@@ -149,13 +150,17 @@ def ask_password(password_label: str, alternative_flag: str) -> str:
         raise typer.Abort from None
 
 
-def _replace_argument_names_with_variables(message: str, keys: Collection[str]) -> str:
-    """Replace the names of these settings in a client's error message with their variables."""
-    return re.sub(
+def replace_argument_names(message: str, from_variables: Collection[str]) -> str:
+    """Name the settings in a client's error message as the user gave them.
+
+    The settings in `from_variables` are named by their variables, and the others by their flags.
+    """
+    message = re.sub(
         rf"^(tls|mechanism)\b|{_FILE_ARGUMENT_PATTERN}",
-        lambda match: variable_name(match[0]) if match[0] in keys else match[0],
+        lambda match: variable_name(match[0]) if match[0] in from_variables else match[0],
         message,
     )
+    return replace_argument_names_with_flags(message)
 
 
 def replace_argument_names_with_flags(message: str) -> str:

@@ -43,6 +43,8 @@ class TargetCluster:
     profile_security: Mapping[str, str] = field(default_factory=dict)
     """The profile's TLS and login settings."""
     security: Security | None = None
+    variable_keys: tuple[str, ...] = ()
+    """The TLS and login settings that came from environment variables, for messages."""
     node_certs_dir: Path | None = None
     """If set, the command connects as a node with these certificates, and `security` is unused."""
 
@@ -58,8 +60,9 @@ class TargetCluster:
         texts = merge_security_settings(options, environment, self.profile_security)
         if not texts:
             return self
-        variable_keys = keys_set_by_variables(options, environment)
-        return replace(self, security=build_security(texts, ask=ask, from_variables=variable_keys))
+        variable_keys = tuple(keys_set_by_variables(options, environment))
+        security = build_security(texts, ask=ask, from_variables=variable_keys)
+        return replace(self, security=security, variable_keys=variable_keys)
 
     def client_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that connect a `Client` to this cluster. Raises CommandFailed."""

@@ -231,7 +231,9 @@ def test_a_move_task_needs_its_permissions_at_the_start_and_while_it_runs(scene,
         handle = hidden["ReceiptHandle"]
         sqs.change_message_visibility(QueueUrl=dead, ReceiptHandle=handle, VisibilityTimeout=0)
         until(lambda: newest()["Status"] == "FAILED", "the task fails")
-    assert f"User:mover may not {right[0].name}" in newest()["FailureReason"]
+    reason = newest()["FailureReason"]
+    assert "User:mover may not" in reason
+    assert f" {right[0].name} " in reason
     assert scene.received() == []
     assert sqs.receive_message(QueueUrl=dead)["Messages"]
 

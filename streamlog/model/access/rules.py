@@ -62,8 +62,8 @@ class AccessRule:
     quota_kind: QuotaKind = QuotaKind.CALL
     callers: AllowedCallers = AllowedCallers.USERS
     queue_action: str = ""
-    """The verb for a method that changes a queue, such as "create". A denial names it, because the
-    permission that these methods need, DELETE on a group resource, does not resemble them.
+    """The verb for a method that uses a queue, such as "create". A denial names it, because these
+    methods need a permission on a group resource, which users do not expect.
     """
 
 
@@ -86,6 +86,12 @@ def _queue_change_rule(
     action: str, *needs: RequiredPermission, per_entry: RequiredPermission | None = None
 ) -> AccessRule:
     return AccessRule(needs, per_entry, QuotaKind.CHANGE, queue_action=action)
+
+
+def _queue_read_rule(
+    action: str, queue_field: str = "queue", quota_kind: QuotaKind = QuotaKind.FETCH
+) -> AccessRule:
+    return AccessRule((_group(_READ, queue_field),), _topic(_READ), quota_kind, queue_action=action)
 
 
 _ANYBODY = AccessRule(callers=AllowedCallers.ANYBODY)
@@ -183,24 +189,12 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ResolveDeadLetters": _queue_change_rule(
             "resolve the dead letters of", _group(_DELETE, "queue"), _topic(_READ, "topic")
         ),
-        "DescribeQueue": AccessRule((_group(_DESCRIBE, "queue"),)),
+        "DescribeQueue": AccessRule((_group(_DESCRIBE, "queue"),), queue_action="describe"),
         "ListQueues": AccessRule(per_entry_permission=_group(_DESCRIBE)),
-        "Receive": AccessRule(
-            (_group(_READ, "queue"),),
-            per_entry_permission=_topic(_READ),
-            quota_kind=QuotaKind.FETCH,
-        ),
-        "Consume": AccessRule(
-            (_group(_READ, "start.queue"),),
-            per_entry_permission=_topic(_READ),
-            quota_kind=QuotaKind.FETCH,
-        ),
-        "Peek": AccessRule(
-            (_group(_READ, "queue"),),
-            per_entry_permission=_topic(_READ),
-            quota_kind=QuotaKind.FETCH,
-        ),
-        "Settle": AccessRule((_group(_READ, "queue"),), per_entry_permission=_topic(_READ)),
+        "Receive": _queue_read_rule("receive from"),
+        "Consume": _queue_read_rule("receive from", "start.queue"),
+        "Peek": _queue_read_rule("peek at"),
+        "Settle": _queue_read_rule("settle the messages of", quota_kind=QuotaKind.CALL),
     },
     "streamlog.v1.ScheduleService": {
         "Schedule": AccessRule((_topic(Operation.WRITE, "topic"),), quota_kind=QuotaKind.PRODUCE),

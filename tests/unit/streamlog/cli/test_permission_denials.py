@@ -24,6 +24,18 @@ def test_creating_a_queue_names_each_missing_permission(world):
         assert f"User:q{count} may not create this queue; ask for {advice}" in message
 
 
+@pytest.mark.parametrize(
+    ("command", "action", "operation"),
+    [("receive", "receive from", "READ"), ("describe", "describe", "DESCRIBE")],
+)
+def test_reading_a_queue_explains_the_permission_on_a_group(world, command, action, operation):
+    world.log_in(world.user(command))
+    assert world.refusal(f"queue {command} q").endswith(
+        f"User:{command} may not {action} this queue; ask for {operation} on group 'q',"
+        " because a queue uses the ACLs of the group with its name"
+    )
+
+
 @pytest.mark.parametrize("topic", ["t", "missing"])
 def test_producing_asks_for_write_whether_or_not_the_topic_exists(world, tmp_path, topic):
     (tmp_path / "lines").write_text("a\n")

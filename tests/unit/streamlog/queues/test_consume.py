@@ -196,7 +196,7 @@ def test_a_waiting_call_that_loses_a_permission_keeps_no_lease(world, permission
     world.alter(remove=[acl("bob", permission)])
     world.send(b"a")
     world.run(1)
-    assert "may not READ" in str(waiting.exception())
+    assert "may not receive from this queue; ask for READ" in str(waiting.exception())
     assert [each.deliveries for each in world.receive()] == [1]
 
 

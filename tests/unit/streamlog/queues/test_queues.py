@@ -210,7 +210,7 @@ def test_a_long_poll_does_not_outlast_a_right(world, revoked):
     world.alter(remove=[acl("w", revoked)])
     world.send(b"a")
     world.wait(poll.done)
-    assert "may not READ" in str(poll.exception())
+    assert "may not receive from this queue; ask for READ" in str(poll.exception())
 
 
 def test_a_worker_over_its_quota_waits_before_its_next_lease(world):

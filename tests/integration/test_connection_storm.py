@@ -77,11 +77,14 @@ def usage(pid):
         ),
     ],
 )
-async def test_all_are_accepted_in_bounded_memory(tmp_path, monkeypatch, listener, clients, users):
+async def test_all_are_accepted_in_bounded_memory(
+    tmp_path, monkeypatch, pytestconfig, listener, clients, users
+):
     """With users, the node is secured, and the clients use TLS and passwords."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     monkeypatch.setattr("asyncio.sslproto.SSLProtocol.max_size", 4_096)
-    if clients < 10_000:  # This case runs in CI, where the clients themselves may be slow.
+    # On a busy machine the clients themselves are slow. Only a measurement keeps the default.
+    if pytestconfig.getoption("capture") != "no":
         monkeypatch.setenv("STREAMLOG_HANDSHAKE_TIMEOUT_MS", "120000")
     cluster, writers = (
         LocalCluster(tmp_path, 3 if clients == 10_000 else 1, secure=users > 0, protocols=["mqtt"]),

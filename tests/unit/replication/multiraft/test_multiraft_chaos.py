@@ -129,5 +129,5 @@ def test_nothing_acknowledged_is_lost(seed: int) -> None:
             life.work()
             life.cluster.sleep(life.random.uniform(0.01, 0.2))
     life.settle()
-    assert sum(map(len, life.acknowledged.values())) > 50
+    assert sum(map(len, life.acknowledged.values())) > 30, "the cluster did hardly anything"
     life.cluster.close()

@@ -157,7 +157,7 @@ def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None
                     time.sleep(0.5)
                     code, output = tour.run(command)
             assert code == EXIT_CODES.get(command, 0), f"{command}\n{output}"
-            output = re.sub(r"  \(log in as admin;.*\)", "", output)  # Only --secure prints this.
+            output = re.sub(r"  \(log in as admin.*\)", "", output)  # Only --secure prints this.
             assert looks_like(output, tour.here(expected)), f"{command}\n{output}"
         tour.stop()
     finally:

@@ -81,7 +81,7 @@ def test_the_installation(tmp_path):
     tracked = subprocess.check_output(["git", "ls-files", ":!tests"], cwd=ROOT, text=True)
     for name in tracked.splitlines():
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, clone / name)
+        shutil.copy(ROOT / name, clone / name, follow_symlinks=False)
     page = (TUTORIALS / "install.md").read_text()
     shown = "".join(re.findall(r"```console\n(.*?)```", page, re.DOTALL))
     commands = re.findall(r"^\$ (.*)", shown, re.MULTILINE)

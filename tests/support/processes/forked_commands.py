@@ -34,6 +34,7 @@ from streamlog.cli import entry
 COMMAND = [sys.executable, "-m", "streamlog.cli.main"]
 NODE_COMMAND = [sys.executable, "-P", entry.__file__]
 TIMEOUT_S = 180
+INHERITED_PYTHONPATH = os.environ.get("PYTHONPATH")
 READ_AT_START = re.compile("PYTHON|LC_|LANG|TZ|GRPC_|STREAMLOG_NO_EXTENSIONS")
 """Variables that are read before or during the imports. Each set of values has its own server."""
 PRELOADED_MODULES = (
@@ -57,11 +58,13 @@ class ForkedProcess(subprocess.Popen[Any]):
         execute = super()._execute_child  # type: ignore[misc]
         options = inspect.signature(execute).bind(*arguments).arguments
         command = [os.fspath(word) for word in options["args"]]
+        environment = dict(os.environ if options["env"] is None else options["env"])
         is_plain = not options["preexec_fn"] and not options["pass_fds"]
+        # A test sets this variable to run code of its own while the interpreter starts.
+        is_plain = is_plain and environment.get("PYTHONPATH") in (None, INHERITED_PYTHONPATH)
         if not (self.is_enabled and is_plain and command[:3] in (COMMAND, NODE_COMMAND)):
             execute(*arguments)
             return
-        environment = dict(os.environ if options["env"] is None else options["env"])
         request = {
             "command": command,
             "environment": environment,

@@ -45,6 +45,8 @@ from streamlog.serving.turns import oldest_client_of_busiest_address
 if TYPE_CHECKING:
     from streamlog.adapters.tcp.websocket import WebSocket
 
+TCP_NOTSENT_LOWAT: Final = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+"""The number of this Linux socket option. A Python built with old headers, such as conda's, lacks it."""
 MQTT_UNSENT_BYTES_MAX: Final = 16 << 10
 """The unsent output above which writing to an MQTT client pauses.
 
@@ -166,9 +168,7 @@ class TcpListener(Acceptor):
         if self._keepalive_s:
             enable_keepalive(client_socket, self._keepalive_s)
         if self._uses_small_buffers:  # Otherwise the kernel holds megabytes for each slow client.
-            client_socket.setsockopt(
-                socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX
-            )
+            client_socket.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, MQTT_UNSENT_BYTES_MAX)
         peer = f"{_grpc_peer_name(host)}:{port}"
         # The stream is made first, because with TLS uvloop returns a protocol of its own.
         stream = LengthPrefixedStream() if self._listener_config.api == KAFKA else SocketStream()

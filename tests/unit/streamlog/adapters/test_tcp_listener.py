@@ -1,12 +1,14 @@
 """The sockets of a Kafka listener, with a handler that answers each frame with its caller and itself."""
 
 import asyncio
+import runpy
+import socket
 
 import pytest
 
 from replication.ports import Service
 from streamlog.adapters.network import NodeNetwork
-from streamlog.adapters.tcp import streams
+from streamlog.adapters.tcp import listener, streams
 from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.address import ListenerConfig
 from streamlog.model.settings.node import NodeConfig
@@ -132,3 +134,10 @@ async def test_the_ca_of_listeners_does_not_vouch_for_clients(server):
 def test_settings_that_leave_it_open_are_refused(protocol, settings, words):
     with pytest.raises(StreamlogError, match=words):
         NodeConfig(listeners=(ListenerConfig("k", protocol, "node.invalid:1"),), **settings)
+
+
+def test_a_python_that_lacks_a_socket_option_uses_its_number(monkeypatch):
+    """With conda's Python, every MQTT connection failed."""
+    number = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    assert runpy.run_path(listener.__file__)["TCP_NOTSENT_LOWAT"] == number

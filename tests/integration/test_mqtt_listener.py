@@ -19,6 +19,13 @@ def test_a_certificate_logs_in_and_a_stopping_node_says_so(tmp_path, monkeypatch
     client = Client(CallbackAPIVersion.VERSION2, protocol=MQTTv5)
     client.on_connect = client.on_disconnect = lambda *given: events.put(str(given[3]))
     client.on_message = lambda *given: events.put(given[2].payload)
+
+    def report_refusal(reason):
+        if reason.is_failure:
+            events.put(str(reason))
+
+    client.on_subscribe = lambda *given: report_refusal(given[3][0])
+    client.on_publish = lambda *given: report_refusal(given[3])
     try:
         asyncio.run(cluster.start())
         folder, body = cluster.certs / f"client-{ADMIN}", bytes(range(256)) * 40_000

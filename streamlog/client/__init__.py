@@ -11,7 +11,7 @@ The source is organized as follows:
 
 - `client` has `Client`. `records`, `errors` and `security` have the values that all parts share.
 - The packages `produce`, `consume`, `groups`, `transactions`, `tables`, `queues` and `schemas` implement
-  those features. `operate` has `Admin`.
+  those features. `operate` has `Admin`, and `open_transactions` lets it see its own client's transactions.
 - `connections` reaches the cluster, through the interfaces in `transport`.
 - `reading`, `scan` and `splits` read fixed ranges of records. `arrow` converts them to Apache Arrow, and
   `spark` with `micro_batches` passes them to Apache Spark.

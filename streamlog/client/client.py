@@ -20,6 +20,7 @@ from streamlog.client.connections.shared_channels import SharedChannels
 from streamlog.client.consume.consumer import Consumer
 from streamlog.client.errors import ClientError, closed_error
 from streamlog.client.loop_guard import LoopGuard
+from streamlog.client.open_transactions import OpenTransactions
 from streamlog.client.operate.admin import Admin
 from streamlog.client.produce.producer import CLOSE_AFTER_ERROR_MS, Producer
 from streamlog.client.produce.record_encoder import Headers
@@ -101,7 +102,9 @@ class Client(ScheduledMessageMethods):
             "bootstrap": bootstrap,
             "client_id": client_id,
             "policy": checked_call_policy(policy),
-            "environment": replace(environment, connector=self._channels),
+            "environment": replace(
+                environment, connector=self._channels, open_transactions=OpenTransactions()
+            ),
         }
         """The keyword arguments that this client passes to every object that it creates."""
         self._clock = environment.clock

@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
+from streamlog.client.open_transactions import OpenTransactions
+
 LOGIN_METHOD: Final = "/streamlog.v1.AccessService/Login"
 """The only method whose messages contain credentials."""
 
@@ -132,6 +134,8 @@ class Environment:
     """A function that runs blocking work, such as hashing a password or calling a token function."""
     tracing: object = None
     """The client's `Tracing`, or None if tracing is off. Read it with `tracing_option.tracing_of`."""
+    open_transactions: OpenTransactions | None = None
+    """The transactions of a `Client`'s producers, or None for an object that has no `Client`."""
 
     def random_bytes(self, count: int) -> bytes:
         """Return bytes from this environment's `random`, which is cryptographic outside tests."""

@@ -111,6 +111,10 @@ class TransactionAdminMethods:
     async def list_transactions(self, *, include_idle: bool = False) -> list[TransactionListing]:
         """List the transactions that have not ended everywhere, and that you may describe.
 
+        A transaction begins in the cluster with its first record. This method, `describe_transaction`
+        and `abort_transaction` therefore first send what the open transactions of the same `Client`
+        have buffered. They wait up to 5 s for that.
+
         Args:
             include_idle: If True, also list the transactional ids without such a transaction.
 
@@ -119,6 +123,7 @@ class TransactionAdminMethods:
             more entry for them.
         """
         request = pb.ListTransactionsRequest(include_idle=include_idle)
+        await self._send_own_transactions()
         call = partial(
             self._metadata.call_any_node,
             request,
@@ -149,6 +154,7 @@ class TransactionAdminMethods:
         """
         check_text(transactional_id=transactional_id)
         request = pb.DescribeTransactionRequest(transactional_id=transactional_id)
+        await self._send_own_transactions()
         return _description_from_proto(
             await self._metadata.call_any_node(
                 request,
@@ -192,6 +198,7 @@ class TransactionAdminMethods:
             lost_only=lost_only,
             validate_only=validate_only,
         )
+        await self._send_own_transactions()
         answer = await self._metadata.call_any_node(
             request,
             pb.AbortTransactionResponse,
@@ -199,6 +206,11 @@ class TransactionAdminMethods:
             wait_ms=COORDINATOR_WAIT_MS,
         )
         return TransactionAbort(_description_from_proto(answer.before), answer.aborted)
+
+    async def _send_own_transactions(self) -> None:
+        """Send the buffered records of the same client's transactions, so that the cluster knows them."""
+        if (open_transactions := self._metadata.environment.open_transactions) is not None:
+            await open_transactions.send_buffered_records()
 
 
 def _listing_from_proto(summary: pb.TransactionSummary) -> TransactionListing:

@@ -62,6 +62,8 @@ class TransactionProducer(Protocol):
 
     async def _send_when_room(self, send: Callable[[], None]) -> None: ...
 
+    async def _wait_for_acknowledgements(self) -> None: ...
+
     async def flush(self) -> None: ...
 
     async def close(self, timeout_ms: int) -> None: ...
@@ -93,6 +95,7 @@ class TransactionalIdSession:
         self._make_record_producer = make_writer
         self.group_coordinator_router = CoordinatorRouter(metadata)
         self._calls = TransactionCoordinatorRouter(metadata)
+        self._open_transactions = metadata.environment.open_transactions
         self._transaction_lock = asyncio.Lock()
         self._lock_acquisition_count = 0
         self._stuck_after_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
@@ -134,6 +137,8 @@ class TransactionalIdSession:
     def release_transaction_lock(self) -> None:
         """Release the lock from `acquire_transaction_lock`, so that the producer's next transaction can begin."""
         self.owner = None
+        if self._open_transactions is not None:
+            self._open_transactions.discard(self)
         self._transaction_lock.release()
 
     async def begin(self) -> TransactionProducer:
@@ -151,6 +156,8 @@ class TransactionalIdSession:
             self._writer = self._make_record_producer()
         identity = ProducerIdentity(self.epoch.producer_id, self.epoch.producer_epoch)
         self._writer._sender.begin_transaction(self.name, identity)  # noqa: SLF001
+        if self._open_transactions is not None:
+            self._open_transactions.add(self, self._writer)
         return self._writer
 
     def note_write(self, ending: TransactionEndState) -> None:

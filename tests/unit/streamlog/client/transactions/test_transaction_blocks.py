@@ -55,6 +55,37 @@ async def test_records_count_from_the_commit_on(world):
         await tx.send("out", b"late")
 
 
+@simulated
+async def test_an_admin_sees_its_own_clients_transaction_from_the_first_send(world):
+    admin = world.root.admin()
+    async with payer(world.root, linger_ms=30_000).transaction() as tx:
+        assert await admin.list_transactions() == []
+        await tx.send("out", b"a", partition=0)
+        (listing,) = await admin.list_transactions()
+        assert (listing.transactional_id, listing.state) == ("payer", "open")
+        await tx.send("out", b"b", partition=1)
+        assert len((await admin.describe_transaction("payer")).members) == 2
+    assert await world.values() == [b"a", b"b"]
+
+    with pytest.raises(TransactionAborted):
+        async with payer(world.root, linger_ms=30_000).transaction() as tx:
+            await tx.send("out", b"never")
+            assert (await admin.abort_transaction("payer")).aborted
+
+
+@simulated
+async def test_an_admin_waits_only_briefly_for_its_clients_records(world):
+    client = world.user()
+    async with payer(client).transaction() as tx:
+        await tx.send_many("out", [b"a"])  # This loads the topic.
+        world.cut_off()
+        with pytest.raises(ClientError):
+            async with asyncio.timeout(30):  # The record itself would wait for two minutes.
+                await client.admin().list_transactions()
+        world.fabric.unblock_all()
+    assert await world.values() == [b"a"]
+
+
 @pytest.mark.parametrize("pause_s", [0, 1], ids=["buffered", "stored"])
 @simulated
 async def test_an_exception_aborts_and_nothing_leaks_into_the_next(world, pause_s):

@@ -273,9 +273,9 @@ class Reason(Enum):
     CONDITION_FAILED = ReasonInfo(
         FAILED_PRECONDITION,
         "The conditional write was refused, because `expected_end_offset` is not the partition's"
-        " end offset.",
+        " end offset, or because too many producers have written since `earliest_copy_offset`.",
         "Read the new records up to `end_offset`. If the write is still appropriate, repeat it"
-        " with that offset as `expected_end_offset`.",
+        " with that offset in the same field.",
         metadata=("end_offset",),
     )
     OUT_OF_ORDER_SEQUENCE = ReasonInfo(

@@ -56,10 +56,10 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.orders import CleaningOrderIssuer, start_offset
 from streamlog.partitions.proposer import PartitionAppendResult, Proposer
 from streamlog.partitions.timestamps import AppendClock
-from streamlog.partitions.transactions import PartitionTransactions
+from streamlog.partitions.transactions import OPEN_TRANSACTIONS_MAX, PartitionTransactions
 from streamlog.storage.group.group_log import GroupLog
 from streamlog.storage.group.records import StoredRecords
-from streamlog.storage.segments.log_state import DuplicateBatch
+from streamlog.storage.segments.log_state import PRODUCERS_MAX, DuplicateBatch
 from streamlog.storage.segments.transactions import LogTransactions
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 
@@ -207,6 +207,25 @@ class LocalPartition:
         except StreamlogError as refusal:
             return refusal.reason is Reason.DUPLICATE_SEQUENCE
         return isinstance(sequence_check, DuplicateBatch)
+
+    def check_producers_remembered_since(self, offset: int) -> None:
+        """Raise CONDITION_FAILED if a producer that wrote at or after `offset` may have been forgotten."""
+        end_offset = self.log.data_end
+        # The log forgets its oldest producer first, but spares those with an open transaction.
+        producers_max = PRODUCERS_MAX - OPEN_TRANSACTIONS_MAX
+        if end_offset - offset < producers_max:
+            return
+        producer_count = sum(
+            producer.batches[-1].last_offset >= offset
+            for producer in self.log.segment_log.state.producers().values()
+        )
+        if producer_count >= producers_max:
+            raise StreamlogError(
+                Reason.CONDITION_FAILED,
+                f"{producer_count} producers have written to partition {self.number} since offset"
+                f" {offset}, so it may have forgotten an earlier attempt of this batch",
+                {"end_offset": str(end_offset)},
+            )
 
     def _check_inflight_limit(self, producer_id: int) -> None:
         uncommitted_count = self.proposer.uncommitted_batches(producer_id)

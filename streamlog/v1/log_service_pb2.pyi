@@ -184,16 +184,18 @@ class InitProducerResponse(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., producer_epoch: _Optional[int] = ...) -> None: ...
 
 class ProduceEntry(_message.Message):
-    __slots__ = ("request_id", "topic_id", "expected_end_offset", "batch")
+    __slots__ = ("request_id", "topic_id", "expected_end_offset", "batch", "earliest_copy_offset")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_COPY_OFFSET_FIELD_NUMBER: _ClassVar[int]
     request_id: int
     topic_id: int
     expected_end_offset: int
     batch: _batch_pb2.RecordBatch
-    def __init__(self, request_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.RecordBatch, _Mapping]] = ...) -> None: ...
+    earliest_copy_offset: int
+    def __init__(self, request_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.RecordBatch, _Mapping]] = ..., earliest_copy_offset: _Optional[int] = ...) -> None: ...
 
 class ProduceRequest(_message.Message):
     __slots__ = ("entries", "report_throttling", "transactional_id")

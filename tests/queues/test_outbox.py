@@ -1,19 +1,22 @@
 """`streamlog outbox` between a real PostgreSQL and real nodes."""
 
 import asyncio
+import json
 import os
 import signal
 import subprocess
 import sys
 from collections import defaultdict
+from functools import partial
 from uuid import uuid4
 
 import pytest
 
-from streamlog.client import Client
+from streamlog.client import Client, ConditionFailed
+from streamlog.model.partitioning import default_partitioner
 from streamlog.storage.segments.log_state import PRODUCERS_MAX
 from streamlog.tools.local_cluster import LocalCluster
-from streamlog.tools.outbox.batches import OutboxProducer
+from streamlog.tools.outbox.batches import OutboxBatch, OutboxProducer
 from streamlog.tools.outbox.table import CREATE_TABLE_SQL, OutboxRow, quote_table_name
 from tests.support.processes.postgres import running_postgres
 from tests.support.tiers import tiered
@@ -165,8 +168,8 @@ async def test_marks_are_durable_whatever_the_server_prefers(box):
     assert not box.left()
 
 
-async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
-    (await box.stopped_before("OutboxTable.delete")).kill()
+async def make_the_partition_forget(box):
+    """Let so many producers write to the partition with the reader's records that it forgets the reader."""
     (partition,) = {record.partition async for record in box.client.read(box.topic)}
 
     async def produce():
@@ -174,9 +177,53 @@ async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
         for _ in range(PRODUCERS_MAX // 20):
             await others.init_producer()
             batch = await others.new(await others.topic(box.topic), partition)
+            batch = batch._replace(start=2**62)  # It is sent only once.
             await others.send(batch, [OutboxRow(1, box.topic, "foreign", "", [], 0, None)])
 
     await asyncio.gather(*(produce() for _ in range(20)))
+
+
+async def test_a_downtime_in_which_the_partition_forgets_the_producer(box):
+    (await box.stopped_before("OutboxTable.delete")).kill()
+    await make_the_partition_forget(box)
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+
+
+async def interrupted_attempt(box):
+    """Kill a reader just before it sends, and return a function that makes its attempt arrive."""
+    (await box.stopped_before("OutboxProducer.send")).kill()
+    batch = OutboxBatch(**json.loads(box.sql("SELECT batch FROM {table}")[0][0]))
+    rows = [OutboxRow(number, box.topic, "k", str(number), [], 0, None) for number in (1, 2)]
+    late_producer = OutboxProducer(box.client)
+    await late_producer.topic(box.topic)
+    return partial(late_producer.send, batch, rows)
+
+
+async def test_an_attempt_that_arrives_after_its_producer_was_forgotten_is_refused(box):
+    arrive = await interrupted_attempt(box)
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+    await make_the_partition_forget(box)
+    with pytest.raises(ConditionFailed, match="may have forgotten an earlier attempt"):
+        await arrive()
+    assert await box.values() == {"k": [1, 2]}
+
+
+async def test_an_attempt_that_arrives_after_partitions_were_added_is_recognized(box):
+    arrive = await interrupted_attempt(box)
+    key_hash = default_partitioner(b"k")
+    count = next(count for count in range(4, 9) if key_hash % count != key_hash % 3)
+    await box.admin.add_partitions(box.topic, count)
+    box.start()
+    assert await box.values() == {"k": [1, 2]}
+    await arrive()
+    assert await box.values() == {"k": [1, 2]}
+
+
+async def test_a_mark_of_an_older_reader_is_finished(box):
+    (await box.stopped_before("OutboxProducer.send")).kill()
+    box.sql("UPDATE {table} SET batch = (batch::jsonb - 'routing_partitions')::text")
     box.start()
     assert await box.values() == {"k": [1, 2]}
 
@@ -186,6 +233,7 @@ async def test_a_downtime_in_which_the_batch_is_deleted(box):
     await box.admin.trim({r[:2]: r.offset + 1 async for r in box.client.read(box.topic)})
     box.start()
     assert await box.values() == {}
+    await box.said("row 1 and the others of its batch may arrive twice")
 
 
 async def test_a_paused_reader_is_replaced_and_fenced(box):
@@ -271,7 +319,8 @@ async def test_one_reader_stays_active_when_a_migration_recreates_the_table(box)
 
 
 @pytest.mark.parametrize(
-    "step", ["OutboxProducer.end", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"]
+    "step",
+    ["OutboxProducer.find_offset", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"],
 )
 async def test_a_row_that_reuses_an_id_is_not_taken_for_the_one_that_was_read(box, step):
     reader = await box.stopped_before(step)
@@ -309,7 +358,8 @@ async def test_a_bulk_update_does_not_end_the_reader(box):
 
 
 @pytest.mark.parametrize(
-    "step", ["OutboxProducer.end", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"]
+    "step",
+    ["OutboxProducer.find_offset", "OutboxTable.mark", "OutboxProducer.send", "OutboxTable.delete"],
 )
 async def test_an_update_during_a_round_is_stored_or_finds_no_row(box, step):
     reader = await box.stopped_before(step)

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import aclosing
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from streamlog.client import Client, ConnectionLost
 from streamlog.client.connections.cluster_metadata import CachedTopic, ClusterMetadata
@@ -50,6 +50,8 @@ class OutboxBatch(NamedTuple):
     epoch: int
     token: str
     start: int = 0
+    routing_partitions: int = 0
+    """The number of partitions by which the rows' keys were routed. Older readers did not store it."""
 
 
 def as_bytes(content: str | bytes | None) -> bytes | None:
@@ -118,17 +120,18 @@ class OutboxProducer:
         self._epoch += 1
         destination = self.cluster_id, topic.name, topic.topic_id, partition
         return OutboxBatch(
-            *destination, self._producer_id, self._epoch, secrets.token_hex(TOKEN_BYTES)
+            *destination,
+            self._producer_id,
+            self._epoch,
+            secrets.token_hex(TOKEN_BYTES),
+            routing_partitions=topic.routing_partitions,
         )
 
-    async def end(self, batch: OutboxBatch) -> int:
-        """Return the end offset of the batch's partition."""
-        topic_partition = batch.topic_id, batch.partition
-        return (
-            await OffsetLookup(LeaderRouter(self._metadata)).find_offsets(
-                [topic_partition], "latest"
-            )
-        )[0].offset
+    async def find_offset(self, batch: OutboxBatch, position: Literal["earliest", "latest"]) -> int:
+        """Return the start offset or the end offset of the batch's partition."""
+        lookup = OffsetLookup(LeaderRouter(self._metadata))
+        (result,) = await lookup.find_offsets([(batch.topic_id, batch.partition)], position)
+        return result.offset
 
     async def stored(self, batch: OutboxBatch) -> Counter[RecordContent]:
         """Search the partition for the batch, and return its stored records, counted by content.
@@ -156,7 +159,9 @@ class OutboxProducer:
     async def send(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> None:
         """Make one attempt to send the batch. Only the holder of the table's lock may try again."""
         entry = pb.ProduceEntry(
-            topic_id=batch.topic_id, batch=self._build_record_batch(batch, rows)
+            topic_id=batch.topic_id,
+            batch=self._build_record_batch(batch, rows),
+            earliest_copy_offset=batch.start,
         )
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)

@@ -146,22 +146,27 @@ class OutboxReader:
             return []
 
     def _rows_that_fit(
-        self, topic: CachedTopic, rows: list[OutboxRow], keyless_partition: int | None = None
+        self, topic: CachedTopic, rows: list[OutboxRow], retried_batch: OutboxBatch | None = None
     ) -> dict[int, list[OutboxRow]]:
-        """Assign rows to partitions, and return for each partition as many as fit into one batch."""
+        """Assign rows to partitions, and return for each partition as many as fit into one batch.
+
+        The rows of `retried_batch` are routed as they were then, even if partitions were added since.
+        Its earlier attempt may still arrive, and only the same partition recognizes the duplicate.
+        """
+        partition_count = (
+            retried_batch and retried_batch.routing_partitions
+        ) or topic.routing_partitions
         rows_by_partition: dict[int, list[OutboxRow]] = defaultdict(list)
         bytes_by_partition: Counter[int] = Counter()
         capacity_bytes = topic.batch_bytes_max - PREFIX_BYTES
         postponed_keys = set()
         for row in rows:
             if (key := as_bytes(row.key)) is not None:
-                partition = default_partitioner(key) % topic.routing_partitions
+                partition = default_partitioner(key) % partition_count
+            elif retried_batch is not None:
+                partition = retried_batch.partition
             else:
-                partition = (
-                    int(row.id) % topic.routing_partitions
-                    if keyless_partition is None
-                    else keyless_partition
-                )
+                partition = int(row.id) % partition_count
             if bytes_by_partition[partition] > capacity_bytes or (
                 key is not None and key in postponed_keys
             ):
@@ -204,7 +209,7 @@ class OutboxReader:
                     _BatchTransfer(batch._replace(topic=""), batch_rows, [], is_new=False)
                 )
             else:
-                rows_to_send = self._rows_that_fit(topic, batch_rows, batch.partition).get(
+                rows_to_send = self._rows_that_fit(topic, batch_rows, batch).get(
                     batch.partition, []
                 )
                 transfers.append(_BatchTransfer(batch, batch_rows, rows_to_send, is_new=False))
@@ -218,9 +223,17 @@ class OutboxReader:
         if not transfer.batch.topic:  # Its topic was recreated, or its rows now name another.
             return True
         try:
-            transfer.end = await self._producer.end(transfer.batch)
-            if not transfer.is_new:
-                transfer.stored = await self._producer.stored(transfer.batch)
+            transfer.end = await self._producer.find_offset(transfer.batch, "latest")
+            if transfer.is_new:
+                return True
+            transfer.stored = await self._producer.stored(transfer.batch)
+            start_offset = await self._producer.find_offset(transfer.batch, "earliest")
+            if not transfer.stored and start_offset > transfer.batch.start:
+                self._notify_user(
+                    f"row {transfer.rows[0].id} and the others of its batch may arrive twice, because"
+                    " the partition has deleted the offsets where an interrupted attempt may have"
+                    " stored them"
+                )
         except (ClientError, TimeoutError, ValueError) as error:
             self._postpone_topic(transfer.rows[0], error)
             return False

@@ -133,8 +133,8 @@ async fn send(stream: &Stream, topic_id: u64, batch: RecordBatch) {
     let entry = ProduceEntry {
         request_id: request_id(&batch),
         topic_id,
-        expected_end_offset: None,
         batch: Some(batch),
+        ..Default::default()
     };
     let entries = vec![entry];
     let request = ProduceRequest {

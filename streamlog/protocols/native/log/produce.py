@@ -218,6 +218,8 @@ class _ProduceStream:
             from_record_service=self._is_from_record_service,
             allowed_flags=allowed_flags,
         )
+        if entry.HasField("earliest_copy_offset"):
+            partition.check_producers_remembered_since(entry.earliest_copy_offset)
         expected_end_offset = (
             entry.expected_end_offset if entry.HasField("expected_end_offset") else None
         )

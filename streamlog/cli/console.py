@@ -88,7 +88,7 @@ def run_console(
             f"--allow-host {invalid_hosts[0]!r} must be a host name without a port or path",
             EXIT_USAGE,
         )
-    addresses, trust = cluster.resolve_bootstrap_and_tls()
+    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and records cross the network in clear text; give --https-cert-file,"
@@ -101,6 +101,7 @@ def run_console(
             endpoint,
             addresses,
             trust,
+            sources,
             host_names=[endpoint.host, *(allow_host or ())],
             read_only=read_only,
             users_only=endpoint.is_exposed and not insecure,
@@ -116,7 +117,11 @@ def run_console(
 
 @asynccontextmanager
 async def serving_console(
-    endpoint: HttpEndpoint, bootstrap: str, trust: Security, **options: Any
+    endpoint: HttpEndpoint,
+    bootstrap: str,
+    trust: Security,
+    sources: security.SettingSources = security.NO_SOURCES,
+    **options: Any,
 ) -> AsyncIterator[str]:
     """Serve the console for the duration of the block, and yield its URL.
 
@@ -130,7 +135,7 @@ async def serving_console(
             console = Console(bootstrap, trust, listener.getsockname()[1], **options)
         except ValueError as error:
             raise CommandFailed(
-                security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+                security.replace_argument_names(str(error), sources), EXIT_USAGE
             ) from None
         async with (
             aclosing(console),

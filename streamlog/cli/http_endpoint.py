@@ -110,25 +110,16 @@ class ClusterOptionsWithoutLogin(OptionGroup):
     ca_file: Annotated[str | None, security.security_option("ca_file")] = None
     tls: Annotated[bool | None, security.security_option("tls")] = None
 
-    def resolve_bootstrap_and_tls(self) -> tuple[str, Security]:
-        """Return the cluster's bootstrap addresses and TLS settings, without any credentials."""
+    def resolve_bootstrap_and_tls(self) -> tuple[str, Security, security.SettingSources]:
+        """Return the cluster's bootstrap addresses, its TLS settings without credentials, and their sources."""
         target = resolve_target(self.bootstrap, self.profile, os.environ)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
         options = {"ca_file": self.ca_file, "tls": self.tls}
         texts = security.merge_security_settings(options, os.environ, target.profile_security)
         trust = {key: text for key, text in texts.items() if key in options}
-        variable_keys = security.keys_set_by_variables(options, os.environ)
-        tls_settings = security.build_security(trust, ask=False, from_variables=variable_keys)
-        if "ca_file" in variable_keys:  # The server would name an unusable file by its flag.
-            from streamlog.client.connections.real_environment import build_environment
-
-            try:
-                build_environment(target.bootstrap, tls_settings, None)
-            except ValueError as error:
-                message = security.replace_argument_names(str(error), variable_keys)
-                raise CommandFailed(message, EXIT_USAGE) from None
-        return target.bootstrap, tls_settings
+        sources = security.find_setting_sources(trust, options, os.environ, target.profile_name)
+        return target.bootstrap, security.build_security(trust, ask=False, sources=sources), sources
 
 
 def install_hint_if_missing(extra_name: str, *modules: str) -> str:

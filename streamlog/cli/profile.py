@@ -114,9 +114,7 @@ def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
         options_to_validate = options_without_user if security.lacks_password(texts) else texts
         build_environment("", security.build_security(options_to_validate, ask=False), None)
     except ValueError as error:
-        raise CommandFailed(
-            security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
-        ) from None
+        raise CommandFailed(security.replace_argument_names(str(error)), EXIT_USAGE) from None
     return {
         key: str(absolute_path(text)) if "_file" in key else text for key, text in texts.items()
     }

@@ -259,7 +259,7 @@ def _run_event_loop(
         raise _to_command_failure(error, target) from error
     except ValueError as error:
         raise CommandFailed(
-            security.replace_argument_names(str(error), target.variable_keys), EXIT_USAGE
+            security.replace_argument_names(str(error), target.setting_sources), EXIT_USAGE
         ) from error
 
 
@@ -283,7 +283,7 @@ def _to_command_failure(error: ClientError, target: TargetCluster) -> CommandFai
         # The name or the value is wrong. A setting that needs a newer cluster has neither detail.
         return CommandFailed(str(error), EXIT_USAGE)
     if isinstance(error, TlsFailed):
-        return CommandFailed(security.replace_argument_names(str(error), target.variable_keys))
+        return CommandFailed(security.replace_argument_names(str(error), target.setting_sources))
     if not isinstance(error, ConnectionLost):
         return CommandFailed(str(error))
     if error.code == DEADLINE_EXCEEDED:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import getpass
 import re
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import typer
 
@@ -17,7 +18,14 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 if TYPE_CHECKING:
     from streamlog.client import Security
 
-_FILE_ARGUMENT_PATTERN: Final = r"(?<!\S)(ca|cert|key|password|token)_file\b"
+SettingSources: TypeAlias = Mapping[str, str]
+"""The names by which messages refer to TLS and login settings, so that they show where each was set.
+
+For the key "ca_file", that is "--ca-file", "STREAMLOG_CA_FILE" or "ca_file (in the profile 'prod')".
+"""
+NO_SOURCES: Final[SettingSources] = MappingProxyType({})
+
+_ARGUMENT_PATTERN: Final = r"^(tls|mechanism)(?= is )|(?<!\S)(ca|cert|key|password|token)_file\b"
 
 
 def flag_name(key: str) -> str:
@@ -69,28 +77,37 @@ def merge_security_settings(
     return merged_settings
 
 
-def keys_set_by_variables(options: Mapping[str, Any], environment: Mapping[str, str]) -> list[str]:
-    """Return the TLS and login settings that have an environment variable and no option."""
+def find_setting_sources(
+    texts: Mapping[str, str],
+    options: Mapping[str, Any],
+    environment: Mapping[str, str],
+    profile_name: str | None,
+) -> SettingSources:
+    """Return the source of each setting in `texts`, which is a result of `merge_security_settings`."""
     given_options = security_options_as_text(options)
-    return [
-        key
-        for key in SECURITY_OPTION_HELP
-        if environment.get(variable_name(key)) and key not in given_options
-    ]
+
+    def name_source(key: str) -> str:
+        if key in given_options:
+            return flag_name(key)
+        if environment.get(variable_name(key)):
+            return variable_name(key)
+        return f"{key} (in the profile {profile_name!r})"
+
+    return {key: name_source(key) for key in texts}
 
 
 def build_security(
-    texts: Mapping[str, str], *, ask: bool, from_variables: Collection[str] = ()
+    texts: Mapping[str, str], *, ask: bool, sources: SettingSources = NO_SOURCES
 ) -> Security:
     """Convert the TLS and login settings from text into the client's `Security` object.
 
     With `ask`, prompt for a missing password, and read password and token files that are pipes. Raises
-    CommandFailed or typer.Abort. An error names the settings in `from_variables` by their variables.
+    CommandFailed or typer.Abort. An error names each setting by its entry in `sources`.
     """
     from streamlog.client.connections.credential_files import read_password, read_token
     from streamlog.client.security import Security, security_arguments
 
-    _check_variables_name_one_login([key for key in texts if key in from_variables])
+    _check_variables_name_one_login(sources)
     try:
         arguments = security_arguments(texts)
         if ask and lacks_password(texts):
@@ -105,13 +122,12 @@ def build_security(
                 arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
         return Security(**arguments)
     except ValueError as error:
-        raise CommandFailed(
-            replace_argument_names(str(error), from_variables), EXIT_USAGE
-        ) from None
+        raise CommandFailed(replace_argument_names(str(error), sources), EXIT_USAGE) from None
 
 
-def _check_variables_name_one_login(keys: Collection[str]) -> None:
-    """Raise CommandFailed if the variables of these settings name both a password login and a token."""
+def _check_variables_name_one_login(sources: SettingSources) -> None:
+    """Raise CommandFailed if environment variables name both a password login and a token."""
+    keys = [key for key, source in sources.items() if source == variable_name(key)]
     password_variables = [variable_name(key) for key in ("user", "password_file") if key in keys]
     if password_variables and "token_file" in keys:
         raise CommandFailed(
@@ -150,19 +166,11 @@ def ask_password(password_label: str, alternative_flag: str) -> str:
         raise typer.Abort from None
 
 
-def replace_argument_names(message: str, from_variables: Collection[str]) -> str:
-    """Name the settings in a client's error message as the user gave them.
+def replace_argument_names(message: str, sources: SettingSources = NO_SOURCES) -> str:
+    """Replace names such as `ca_file` in a client's error message with their sources.
 
-    The settings in `from_variables` are named by their variables, and the others by their flags.
+    A setting without a source is named by its flag, such as `--ca-file`.
     """
-    message = re.sub(
-        rf"^(tls|mechanism)\b|{_FILE_ARGUMENT_PATTERN}",
-        lambda match: variable_name(match[0]) if match[0] in from_variables else match[0],
-        message,
+    return re.sub(
+        _ARGUMENT_PATTERN, lambda match: sources.get(match[0]) or flag_name(match[0]), message
     )
-    return replace_argument_names_with_flags(message)
-
-
-def replace_argument_names_with_flags(message: str) -> str:
-    """Replace names such as `ca_file` in a client's error message with flags such as `--ca-file`."""
-    return re.sub(_FILE_ARGUMENT_PATTERN, lambda match: flag_name(match[0]), message)

@@ -16,7 +16,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from streamlog.cli import profiles
-from streamlog.cli.security import build_security, keys_set_by_variables, merge_security_settings
+from streamlog.cli.security import (
+    SettingSources,
+    build_security,
+    find_setting_sources,
+    merge_security_settings,
+)
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import PORT_MAX, split_address
 
@@ -40,11 +45,13 @@ class TargetCluster:
     """The origin of the addresses, for messages, such as "--bootstrap" or "the profile 'prod'"."""
     note: str = ""
     """A warning for a user who probably meant another cluster, or "" if there is none."""
+    profile_name: str | None = None
+    """The profile whose TLS and login settings apply, if any."""
     profile_security: Mapping[str, str] = field(default_factory=dict)
     """The profile's TLS and login settings."""
     security: Security | None = None
-    variable_keys: tuple[str, ...] = ()
-    """The TLS and login settings that came from environment variables, for messages."""
+    setting_sources: SettingSources = field(default_factory=dict)
+    """The origin of each TLS and login setting, for messages."""
     node_certs_dir: Path | None = None
     """If set, the command connects as a node with these certificates, and `security` is unused."""
 
@@ -60,9 +67,9 @@ class TargetCluster:
         texts = merge_security_settings(options, environment, self.profile_security)
         if not texts:
             return self
-        variable_keys = tuple(keys_set_by_variables(options, environment))
-        security = build_security(texts, ask=ask, from_variables=variable_keys)
-        return replace(self, security=security, variable_keys=variable_keys)
+        sources = find_setting_sources(texts, options, environment, self.profile_name)
+        security = build_security(texts, ask=ask, sources=sources)
+        return replace(self, security=security, setting_sources=sources)
 
     def client_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that connect a `Client` to this cluster. Raises CommandFailed."""
@@ -168,11 +175,8 @@ def _resolve_by_precedence(
         except CommandFailed:
             if profile is not None:  # Otherwise the addresses are enough.
                 raise
-        return TargetCluster(
-            addresses,
-            source,
-            note,
-            _matching_profile_security(addresses, profile_name, saved_profiles),
+        return _with_matching_profile(
+            TargetCluster(addresses, source, note), profile_name, saved_profiles
         )
     try:
         path = profiles.profiles_file(environment)
@@ -195,26 +199,21 @@ def _resolve_by_precedence(
                 f"no profile is current, so the command uses {DEFAULT_ADDRESS};"
                 " 'streamlog profile use NAME' chooses one"
             )
-        return TargetCluster(
-            (DEFAULT_ADDRESS,),
-            "the default",
-            note,
-            _matching_profile_security((DEFAULT_ADDRESS,), None, saved_profiles),
+        return _with_matching_profile(
+            TargetCluster((DEFAULT_ADDRESS,), "the default", note), None, saved_profiles
         )
     try:
         addresses_text = saved_profiles.bootstrap_of(profile_name)
     except CommandFailed as failure:
         raise CommandFailed(f"{failure.message} (from {source})", EXIT_USAGE) from None
     addresses = parse_addresses(addresses_text, source)
-    return TargetCluster(
-        addresses, source, profile_security=saved_profiles.security.get(profile_name, {})
-    )
+    return _with_matching_profile(TargetCluster(addresses, source), profile_name, saved_profiles)
 
 
-def _matching_profile_security(
-    addresses: tuple[str, ...], profile_name: str | None, saved_profiles: profiles.Profiles
-) -> Mapping[str, str]:
-    """Return the TLS and login settings of the profile that applies to these addresses.
+def _with_matching_profile(
+    target: TargetCluster, profile_name: str | None, saved_profiles: profiles.Profiles
+) -> TargetCluster:
+    """Return a copy of `target` with the TLS and login settings of the profile that applies to it.
 
     An explicitly chosen profile always applies. Otherwise the current profile applies if it has these
     addresses, or else the only profile that has them.
@@ -222,10 +221,11 @@ def _matching_profile_security(
     matching_profiles = [
         name
         for name, bootstrap in saved_profiles.bootstraps.items()
-        if set(addresses) <= set(map(str.strip, bootstrap.split(",")))
+        if set(target.addresses) <= set(map(str.strip, bootstrap.split(",")))
     ]
     if profile_name is None and saved_profiles.current in matching_profiles:
         profile_name = saved_profiles.current
     elif profile_name is None and len(matching_profiles) == 1:
         profile_name = matching_profiles[0]
-    return saved_profiles.security.get(profile_name or "", {})
+    profile_security = saved_profiles.security.get(profile_name or "", {})
+    return replace(target, profile_name=profile_name, profile_security=profile_security)

@@ -62,7 +62,7 @@ def run_pubsub_gateway(
     from streamlog.adapters import process
 
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster.resolve_bootstrap_and_tls()
+    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
     if problem := _find_option_problem(
         endpoint, project, trust, shares_token=bool(shared_token_file)
     ):
@@ -70,6 +70,7 @@ def run_pubsub_gateway(
     require_pubsub_extra()
     if shared_token_file:
         trust = replace(trust, token_file=shared_token_file)
+        sources = {**sources, "token_file": "--shared-token-file"}
     elif trust.uses_tls and not endpoint.https:
         print_note(
             "clients cannot log in without TLS, so a secured cluster will refuse their calls;"
@@ -78,7 +79,7 @@ def run_pubsub_gateway(
 
     async def main() -> None:
         stop = process.stop_event_for_signals()
-        async with serving_pubsub(endpoint, addresses, trust, project) as address:
+        async with serving_pubsub(endpoint, addresses, trust, project, sources) as address:
             typer.echo(
                 f"{pubsub_connection_hint(address, has_tls=bool(endpoint.https))}\n"
                 f"  project {project} of the cluster at {addresses}\nCtrl-C stops it."
@@ -126,7 +127,11 @@ def pubsub_connection_hint(address: str, *, has_tls: bool) -> str:
 
 @asynccontextmanager
 async def serving_pubsub(
-    endpoint: HttpEndpoint, bootstrap: str, trust: Security, project: str = DEFAULT_PROJECT
+    endpoint: HttpEndpoint,
+    bootstrap: str,
+    trust: Security,
+    project: str = DEFAULT_PROJECT,
+    sources: security.SettingSources = security.NO_SOURCES,
 ) -> AsyncIterator[str]:
     """Serve the Pub/Sub API while the block runs, and yield its host:port. Raises CommandFailed.
 
@@ -153,10 +158,9 @@ async def serving_pubsub(
     except TooFewDescriptors as error:
         raise CommandFailed(f"{error.needed} open files must be allowed; see ulimit -n") from None
     except ValueError as error:
-        error_message = security.replace_argument_names_with_flags(str(error)).replace(
-            "--token-file", "--shared-token-file"
-        )
-        raise CommandFailed(error_message, EXIT_USAGE) from None
+        raise CommandFailed(
+            security.replace_argument_names(str(error), sources), EXIT_USAGE
+        ) from None
     host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
     async with AsyncExitStack() as stack:
         stack.push_async_callback(clients.aclose)

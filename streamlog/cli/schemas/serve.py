@@ -53,7 +53,7 @@ def run_registry_server(
     if install_hint := install_hint_if_missing(EXTRA):
         raise CommandFailed(install_hint)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster.resolve_bootstrap_and_tls()
+    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and schemas cross the network in clear text; give --https-cert-file,"
@@ -62,7 +62,7 @@ def run_registry_server(
 
     async def main() -> None:
         stop = process.stop_event_for_signals()
-        async with serving_registry(endpoint, addresses, trust, insecure=insecure) as url:
+        async with serving_registry(endpoint, addresses, trust, sources, insecure=insecure) as url:
             typer.echo(
                 f"Schema registry: schema.registry.url={url}\n"
                 f"  of the cluster at {addresses}\nCtrl-C stops it."
@@ -74,7 +74,12 @@ def run_registry_server(
 
 @asynccontextmanager
 async def serving_registry(
-    endpoint: HttpEndpoint, bootstrap: str, trust: Security, *, insecure: bool = False
+    endpoint: HttpEndpoint,
+    bootstrap: str,
+    trust: Security,
+    sources: security.SettingSources = security.NO_SOURCES,
+    *,
+    insecure: bool = False,
 ) -> AsyncIterator[str]:
     """Serve the REST API for the duration of the block, and yield its URL. Raises CommandFailed."""
     from streamlog.adapters.http.asgi_server import serving_asgi
@@ -93,7 +98,7 @@ async def serving_registry(
             logins = RegistryLogins(trust, connect)
         except ValueError as error:
             raise CommandFailed(
-                security.replace_argument_names_with_flags(str(error)), EXIT_USAGE
+                security.replace_argument_names(str(error), sources), EXIT_USAGE
             ) from None
         async with (
             aclosing(RegistryApplication(logins, anonymous)) as gateway,

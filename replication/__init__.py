@@ -8,5 +8,6 @@
 - `types` and `errors` define the basic types and the exceptions.
 - `cluster_clock` tells the time according to a majority of the nodes.
 - `background`, `tasks`, `intervals`, `streams` and `wakeup` are helpers for asyncio.
+- `pacer` limits work to a number of bytes per second.
 - `interning` lets many groups share one copy of a value.
 """

@@ -7,9 +7,9 @@ through entries read from disk. Voters are never throttled, because the group wa
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
+from replication.pacer import BytePacer
 from replication.ports import Clock
 
 _BURST_MS = 100.0
@@ -24,20 +24,16 @@ class CopyRateLimiter:
 
     def __init__(self, clock: Clock, bytes_per_second: Callable[[], int]) -> None:
         """Create the limiter. `bytes_per_second` is called at each use, and 0 means no limit."""
-        self._clock = clock
-        self._bytes_per_second = bytes_per_second
-        self._next_send_at_ms = 0.0
-        self.copied_bytes = 0
+        self._pacer = BytePacer(clock.monotonic_ms, bytes_per_second)
+
+    @property
+    def copied_bytes(self) -> int:
         """The total number of bytes copied since the node started."""
+        return self._pacer.charged_bytes
 
     async def wait_to_send(self, size_bytes: int) -> None:
         """Wait until `size_bytes` may be sent."""
-        self.copied_bytes += size_bytes
-        rate = self._bytes_per_second()
-        if not rate:
-            return
-        now_ms = self._clock.monotonic_ms()
-        due_ms = max(self._next_send_at_ms, now_ms - _BURST_MS)
-        self._next_send_at_ms = due_ms + 1_000 * size_bytes / rate
-        if due_ms > now_ms:
-            await asyncio.sleep((due_ms - now_ms) / 1_000)
+        earlier_bytes = self._pacer.charged_bytes
+        self._pacer.charge(size_bytes, credit_ms=_BURST_MS)
+        if self._pacer.ms_until_allowed(earlier_bytes):
+            await self._pacer.wait_until_allowed(earlier_bytes)

@@ -6,7 +6,6 @@ reads, and does so slowly enough that clients do not notice.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from typing import Final, cast
@@ -14,6 +13,7 @@ from typing import Final, cast
 from replication.errors import LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
 from replication.log import ReplicaLog
+from replication.pacer import BytePacer
 from replication.ports import Clock, Random
 from replication.types import Offset, Position
 from streamlog.model.batch import iterate_frames
@@ -41,13 +41,13 @@ class Scrubber:
     ) -> None:
         """Take `bytes_per_second`, a function that returns the current read rate limit, at least 1.
 
-        It is called after every read.
+        It is called after every read, and during long pauses.
         """
         self._group_host = host
         self._clock = clock
         self._random = random
         self._damage_reports = damage
-        self._bytes_per_second = bytes_per_second
+        self._pacer = BytePacer(clock.monotonic_ms, bytes_per_second)
         self.complete_rounds = 0
         """The number of rounds since the start that read every log to its end."""
         self.incomplete_rounds = 0
@@ -131,9 +131,8 @@ class Scrubber:
     async def _throttle(self, size_bytes: int, began_ms: float) -> None:
         """Add a finished read to `scrubbed_bytes`, and sleep as needed to respect the rate limit."""
         self.scrubbed_bytes += size_bytes
-        spent_ms = self._clock.monotonic_ms() - began_ms
-        due_ms = 1_000 * size_bytes / self._bytes_per_second()
-        await asyncio.sleep(max(0.0, due_ms - spent_ms) / 1_000)
+        self._pacer.charge(size_bytes, credit_ms=self._clock.monotonic_ms() - began_ms)
+        await self._pacer.wait_until_allowed(self._pacer.charged_bytes)
 
     def _offset_after_failed_read(
         self, group: ReplicatedGroup, failed_offset: Position

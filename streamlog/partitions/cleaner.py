@@ -19,6 +19,7 @@ from typing import Final, cast
 
 from replication.errors import DiskFull, LogCorrupt, OffsetOutOfRange, ReplicationError
 from replication.group import GroupHost, ReplicatedGroup
+from replication.pacer import BytePacer
 from replication.ports import Clock, Random
 from replication.types import GroupId
 from streamlog.cluster.view import ClusterView
@@ -83,7 +84,9 @@ class Cleaner:
         self._logs_to_clean = logs_to_clean
         self._clock = clock
         self._random = random
-        self._paced_until_ms = 0.0
+        self._pacer = BytePacer(
+            clock.monotonic_ms, lambda: settings.current.cleaner_bytes_per_second
+        )
         self.backlog: dict[GroupId, CleaningBacklog] = {}
         self.passes = 0
         """The number of passes that have finished since the node started."""
@@ -228,11 +231,9 @@ class Cleaner:
         """Count `size_bytes` of cleaning work, and sleep as needed to keep to the rate limit."""
         if is_read:
             self.read_bytes += size_bytes
-        now_ms = self._clock.monotonic_ms()
-        pause_ms = max(0.0, self._paced_until_ms - now_ms)
-        due_ms = 1_000 * size_bytes / self._settings.current.cleaner_bytes_per_second
-        self._paced_until_ms = now_ms + pause_ms + due_ms
-        await asyncio.sleep(pause_ms / 1_000)
+        earlier_bytes = self._pacer.charged_bytes
+        self._pacer.charge(size_bytes)
+        await self._pacer.wait_until_allowed(earlier_bytes)
 
     def _cleaning_settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
         topic = self._view.topic_by_id(group.creation.topic_id)

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
+from replication.pacer import BytePacer
 from replication.ports import Random
 from replication.types import Offset, Position
 from streamlog.cluster.metadata.state import Topic
@@ -71,8 +72,13 @@ class TieringResources:
         default_factory=lambda: asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
     )
     attempts: Iterator[int] = field(default_factory=count)
-    erase_at_ms: float = 0.0
-    """The time before which erasing would exceed the cleaner's rate."""
+    erasure_pacer: BytePacer = field(init=False)
+    """Keeps erasures to the cleaner's rate."""
+
+    def __post_init__(self) -> None:
+        self.erasure_pacer = BytePacer(
+            self.clock.monotonic_ms, lambda: self.settings.current.cleaner_bytes_per_second
+        )
 
 
 class OldestTierObjects(NamedTuple):
@@ -222,12 +228,13 @@ class TieredReplica:
 
     async def _erase_if_due(self) -> None:
         resources = self._resources
+        pacer = resources.erasure_pacer
 
         def is_due() -> bool:
             orders = pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
             self.has_work_left |= bool(orders)
             is_committed = any(order.position < self._group.commit_end for order in orders)
-            return is_committed and self._now_ms() >= resources.erase_at_ms
+            return is_committed and not pacer.ms_until_allowed(pacer.charged_bytes)
 
         if not is_due():
             return
@@ -235,8 +242,7 @@ class TieredReplica:
             began_ms = self._now_ms()
             if is_due() and (change := await self._begin_tier_change()) is not None:
                 read_bytes = 0 if change.has_rebuilt_catalog else await change.erase()
-                due_ms = 1_000 * read_bytes / resources.settings.current.cleaner_bytes_per_second
-                resources.erase_at_ms = max(resources.erase_at_ms, began_ms) + due_ms
+                pacer.charge(read_bytes, credit_ms=self._now_ms() - began_ms)
                 await self._commit_change(change)
 
     async def _begin_tier_change(self) -> TierChange | None:

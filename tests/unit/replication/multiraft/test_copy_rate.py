@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import Scheduler
 from replication.multiraft.copy_rate import CopyRateLimiter
@@ -44,3 +46,21 @@ def test_a_pause_is_not_made_up_for() -> None:
 def test_nothing_is_bounded_at_zero() -> None:
     """As fast as it can."""
     assert seconds_for(0, [1 << 30] * 100) < 0.1
+
+
+@pytest.mark.parametrize(("new_rate", "expected_s"), [(0, 10), (1_000, 13), (5, 590)])
+def test_a_new_rate_applies_to_copies_that_are_waiting(new_rate: int, expected_s: int) -> None:
+    """Three copies wait for 1,000 bytes each, of which the first ten seconds allow 100."""
+    scheduler = Scheduler(1)
+    loop = scheduler.new_loop("node")
+    rates = [10]
+    limiter = CopyRateLimiter(SimClock(loop), lambda: rates[-1])
+
+    async def copy() -> None:
+        loop.call_later(10, rates.append, new_rate)
+        await asyncio.gather(*(limiter.wait_to_send(1_000) for _ in range(4)))
+
+    began_s = scheduler.now
+    scheduler.complete(loop.create_task(copy()), 3_600)
+    assert scheduler.now - began_s == pytest.approx(expected_s, abs=2)
+    scheduler.dispose([loop])

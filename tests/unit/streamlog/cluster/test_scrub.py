@@ -333,5 +333,5 @@ def test_another_rate_counts_within_the_round() -> None:
         await world.scrubber.run_round()
         return asyncio.get_running_loop().time()
 
-    # Three reads are paid for at the old rate, the third one's pause being under way.
-    assert run(timed()) == pytest.approx(3 * entry / 1_000 + 5 * entry / 10_000)
+    # The new rate also applies to the second half of the pause after the third read.
+    assert run(timed()) == pytest.approx(2.5 * entry / 1_000 + 5.5 * entry / 10_000, abs=1)

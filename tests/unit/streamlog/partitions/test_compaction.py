@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -264,7 +265,8 @@ def test_a_replica_that_returns_soon_needs_no_copy(make_world):
 def test_a_replica_serves_no_value_whose_tombstone_others_may_have_removed(make_world):
     world = make_world({"delete.retention.ms": "2s"}, nodes=3)
     slow = world.follower()
-    world.parts(slow).data.cleaner._paced_until_ms = world.parts(slow).clock.monotonic_ms() + 30_000
+    slow_cleaner = world.parts(slow).data.cleaner
+    slow_cleaner._pacer.charge(30 * slow_cleaner._settings.current.cleaner_bytes_per_second)
     world.put((b"gone", b"old"), (b"gone", None), (b"new", b"0"))
     world.run(15)
     assert world.records() == [(2, b"new", b"0")]
@@ -463,6 +465,19 @@ def test_the_cleaner_keeps_to_its_rate(make_world):
     world.configure(cleanup_policy="compact")
     world.run(15)
     assert 0.8 < world.parts(1).data.cleaner.read_bytes / (15 * 65_536) < 1.2
+
+
+def test_a_higher_rate_ends_the_pause_of_the_cleaner(make_world):
+    world = make_world(NOT_COMPACTED, cleaner_bytes_per_second=65_536)
+    fill(world, keys=1_000_000, batches=2, size=30_000)  # Each batch is worth nine seconds.
+    world.configure(cleanup_policy="compact")
+    cleaner = world.parts(1).data.cleaner
+    world.wait(lambda: cleaner.read_bytes > 0)
+    world.run(1)
+    settings = cleaner._settings
+    settings.apply(replace(settings.current, cleaner_bytes_per_second=1 << 30))
+    world.run(2)
+    assert cleaner.passes > 0
 
 
 @pytest.mark.skipif(compiled_sieve.codec is None, reason="Only the compiled table reserves memory.")

@@ -5,6 +5,7 @@ import itertools
 import json
 import random
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
@@ -168,6 +169,24 @@ def test_an_erasure_rewrites_only_the_objects_that_have_the_key(make_world, monk
     assert not world.store_has(b"key-3")
     world.fill()  # Later records of the key stay.
     assert world.read() == world.written
+
+
+def test_a_higher_rate_of_the_cleaner_ends_the_pause_between_erasures(make_world, monkeypatch):
+    erase = change.TierChange.erase
+
+    async def erase_in_large_objects(self):
+        return await erase(self) + (1 << 27)  # This is worth half an hour at the first rate.
+
+    monkeypatch.setattr(change.TierChange, "erase", erase_in_large_objects)
+    world = make_world(cleaner_bytes_per_second=65_536)
+    world.fill()
+    world.await_erasure(world.erase(b"key-1"))
+    receipt = world.erase(b"key-2")
+    world.run(5)
+    assert world.store_has(b"key-2")
+    settings = world.parts(1).data.cleaner._settings
+    settings.apply(replace(settings.current, cleaner_bytes_per_second=1 << 30))
+    world.await_erasure(receipt)
 
 
 def test_a_deleted_topic_leaves_the_store_and_other_clusters_stay(make_world, monkeypatch):

@@ -145,8 +145,8 @@ def test_a_leader_that_refuses_readers_is_critical(world_of):
     compact(world, **{"delete.retention.ms": "1s"})
     (slow,) = (each["leader"] for each in described(world)["partitions"])
     world.type(f"streamlog node maintenance {slow} on")
-    parts = world.parts(slow)
-    parts.data.cleaner._paced_until_ms = parts.clock.monotonic_ms() + 600_000
+    slow_cleaner = world.parts(slow).data.cleaner
+    slow_cleaner._pacer.charge(600 * slow_cleaner._settings.current.cleaner_bytes_per_second)
     fill(world, count=20)
     world.complete(world.client.producer().send("orders", None, key=b"0"))
     world.run(10)

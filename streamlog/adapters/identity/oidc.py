@@ -61,11 +61,11 @@ class OidcProvider:
         self._config = config
         if config.oidc_ca_file:
             read_pem_file("oidc.ca.file", config.oidc_ca_file)  # It names a cause such as UTF-16.
-        try:
-            self._new_tls_context()
-        except OSError as error:
-            reason = f"cannot be read as certificates in PEM: {error.strerror}"
-            raise unusable_file_error("oidc.ca.file", config.oidc_ca_file, reason) from error
+            try:
+                self._new_tls_context()
+            except OSError as error:
+                reason = f"cannot be read as certificates in PEM: {error.strerror}"
+                raise unusable_file_error("oidc.ca.file", config.oidc_ca_file, reason) from error
         self._verifier = JwtVerifier(config)
         self._fetch_error = ""
         """Why the last fetch failed, or "" if it succeeded."""
@@ -112,18 +112,22 @@ class OidcProvider:
         config = self._config
         url = config.oidc_jwks_url or config.oidc_issuer.rstrip("/") + DISCOVERY_PATH
         try:
-            tls = await asyncio.to_thread(self._new_tls_context)
             if not config.oidc_jwks_url:
                 url = await asyncio.to_thread(
-                    _keys_url, await _http_get(url, tls), config.oidc_issuer
+                    _keys_url, await self._fetch_document(url), config.oidc_issuer
                 )
-            keys = await asyncio.to_thread(parse_keys, await _http_get(url, tls))
+            keys = await asyncio.to_thread(parse_keys, await self._fetch_document(url))
         except TimeoutError:
             self._on_fetch_failed(url, f"no complete answer within {FETCH_TIMEOUT_S:g} s")
         except Exception as error:  # Fetching and expiry must continue after any error.
             self._on_fetch_failed(url, str(error) or type(error).__name__)
         else:
             self._on_keys_fetched(url, keys)
+
+    async def _fetch_document(self, url: str) -> bytes:
+        is_https = urlsplit(url).scheme == "https"
+        tls = await asyncio.to_thread(self._new_tls_context) if is_https else None
+        return await _http_get(url, tls)
 
     def _on_keys_fetched(self, url: str, keys: SigningKeys) -> None:
         if keys and (self._fetch_error or keys.keys() != self._verifier.keys.keys()):
@@ -177,10 +181,10 @@ def _keys_url(discovery: bytes, issuer: str) -> str:
     return url
 
 
-async def _http_get(url: str, tls: ssl.SSLContext) -> bytes:
-    """Return the body of an HTTP GET. Raises OSError or ValueError."""
+async def _http_get(url: str, tls: ssl.SSLContext | None) -> bytes:
+    """Return the body of an HTTP GET, which uses TLS if `tls` is given. Raises OSError or ValueError."""
     url_parts = urlsplit(url)
-    port, context = (HTTPS_PORT, tls) if url_parts.scheme == "https" else (HTTP_PORT, None)
+    port = url_parts.port or (HTTPS_PORT if tls else HTTP_PORT)
     target = f"{url_parts.path or '/'}?{url_parts.query}".removesuffix("?")
     host = url_parts.netloc.rpartition("@")[2]
     request = (
@@ -188,9 +192,7 @@ async def _http_get(url: str, tls: ssl.SSLContext) -> bytes:
         "Accept: application/json, */*\r\nAccept-Encoding: identity\r\nConnection: close\r\n\r\n"
     )
     async with asyncio.timeout(FETCH_TIMEOUT_S):
-        reader, writer = await asyncio.open_connection(
-            url_parts.hostname, url_parts.port or port, ssl=context
-        )
+        reader, writer = await asyncio.open_connection(url_parts.hostname, port, ssl=tls)
         try:
             writer.write(request.encode())
             await reader.readexactly(RESPONSE_BYTES_MAX + 1)

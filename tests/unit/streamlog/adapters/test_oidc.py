@@ -157,6 +157,14 @@ async def test_discovery_must_name_the_issuer_and_a_protected_url(provider: Prov
     await fails(provider, "calls itself")
 
 
+async def test_a_provider_without_tls_needs_no_tls_context(
+    provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("ssl.create_default_context")
+    async with node_of(provider) as verify:
+        assert (await verify(provider.token())).is_trusted()
+
+
 async def test_https_is_verified_and_never_left(provider: Provider, tmp_path: Path) -> None:
     directory.init(tmp_path, {1: ["127.0.0.1"]})
     secure = Provider(load_listener_tls(NodeConfig(certs_dir=str(tmp_path / "node-1"))).context)

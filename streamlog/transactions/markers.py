@@ -91,7 +91,7 @@ class TransactionMarkers:
         pause_s = FIRST_RETRY_S
         while partition is None or not self._is_topic_deleted(partition[0]):
             with suppress(StreamlogError):
-                target_partition = partition or await self._partition_of_group(marker.group)
+                target_partition = partition or await self._groups.topic.partition_for(marker.group)
                 await self._calls.call(target_partition, MARKER_METHOD, marker, MarkerResponse)
                 return
             await asyncio.sleep(pause_s)
@@ -102,9 +102,6 @@ class TransactionMarkers:
         state = self._view.state
         is_known = state is not None and topic_id < state.next_topic_id
         return is_known and self._view.topic_by_id(topic_id) is None
-
-    async def _partition_of_group(self, group: str) -> PartitionId:
-        return await self._groups.topic.partition_for(group)
 
     async def _store_marker(
         self, partition: LocalPartition, marker: MarkerRequest

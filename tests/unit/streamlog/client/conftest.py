@@ -2,16 +2,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from tests.support.simulated.client_world import SharedClientWorld
+from tests.support.simulated.sharing import new_world
 
 
 @pytest.fixture(scope="module")
 def module_world() -> Iterator[SharedClientWorld]:
-    with silence():
-        world = SharedClientWorld()
+    with new_world(SharedClientWorld) as world:
         yield world
-        world.dispose()
 
 
 @pytest.fixture

@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 import streamlog.client
-from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import (
     Acl,
     Admin,
@@ -31,6 +30,7 @@ from streamlog.client.operate.mqtt import MqttAdminMethods
 from streamlog.model.access.rules import RULES, AllowedCallers
 from tests.support.avro_schemas import FIRST
 from tests.support.simulated.client_world import ClientWorld, simulated
+from tests.support.simulated.sharing import new_world
 from tests.support.tiers import tiered
 
 RULE = {
@@ -215,10 +215,8 @@ def world(request: pytest.FixtureRequest, name: str) -> Iterator[ClientWorld]:
     if name not in NEED_THEIR_OWN_NODE:
         yield request.getfixturevalue("shared_world")
         return
-    with silence():
-        own_world = ClientWorld()
+    with new_world(ClientWorld) as own_world:
         yield own_world
-        own_world.dispose()
 
 
 async def initialize(world: ClientWorld, name: str) -> None:

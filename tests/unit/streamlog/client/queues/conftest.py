@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from jepsen_like.sim.ports.scheduler import silence
 from tests.support.simulated.client_world import ClientWorld
+from tests.support.simulated.sharing import new_world
 
 
 @pytest.fixture
@@ -14,7 +14,5 @@ def world(request: pytest.FixtureRequest) -> Iterator[ClientWorld]:
     if not hasattr(request, "param"):
         yield request.getfixturevalue("shared_world")
         return
-    with silence():
-        made = ClientWorld(request.param)
-        yield made
-        made.dispose()
+    with new_world(ClientWorld, nodes=request.param) as own_world:
+        yield own_world

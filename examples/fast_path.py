@@ -59,7 +59,12 @@ async def count(addresses: str) -> int:
         ends = await consumer.end_offsets(partitions)
         consumer.assign(partitions, start="earliest")
         records = 0
-        while any([await consumer.position(pair) < end for pair, end in ends.items()]):
+        while any(
+            [
+                await consumer.position(topic_partition) < end
+                for topic_partition, end in ends.items()
+            ]
+        ):
             taken = await consumer.getmany(timeout_ms=1_000)
             records += sum(map(len, taken.values()))
         return records

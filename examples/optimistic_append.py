@@ -31,9 +31,9 @@ class Account:
 
     async def catch_up(self, consumer: Consumer) -> None:
         """Apply the entries that are there and were not seen yet."""
-        pair = (TOPIC, PARTITION)
-        end = (await consumer.end_offsets([pair]))[pair]  # type: ignore[index]
-        while await consumer.position(pair) < end:
+        topic_partition = (TOPIC, PARTITION)
+        end = (await consumer.end_offsets([topic_partition]))[topic_partition]  # type: ignore[index]
+        while await consumer.position(topic_partition) < end:
             for records in (await consumer.getmany(timeout_ms=1_000)).values():
                 for record in records:
                     self.balance += int(record.value)

@@ -97,9 +97,9 @@ def children_receive_signals() -> None:
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
-        if signal.getsignal(number) is signal.SIG_IGN:
-            signal.signal(number, lambda *_: None)
+    for signal_number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
+        if signal.getsignal(signal_number) is signal.SIG_IGN:
+            signal.signal(signal_number, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 

@@ -121,12 +121,12 @@ class Pattern:
             if next_set_index == _NO_MATCH:
                 return False
             current_set_index = next_set_index
-        return self._accepts[current_set_index]
+        return self._is_accepting_by_set_index[current_set_index]
 
     def _reset_cache(self) -> None:
         self._state_sets: list[tuple[int, ...]] = []
         self._transitions: list[dict[str, int]] = []
-        self._accepts: list[bool] = []
+        self._is_accepting_by_set_index: list[bool] = []
         self._index_by_state_set: dict[tuple[int, ...], int] = {}
         self._cache_state_set(self._start_states)
 
@@ -137,7 +137,7 @@ class Pattern:
         self._index_by_state_set[states] = len(self._state_sets)
         self._state_sets.append(states)
         self._transitions.append({})
-        self._accepts.append(states[:1] == (0,))
+        self._is_accepting_by_set_index.append(states[:1] == (0,))
         return len(self._state_sets) - 1
 
     def _compute_transition(self, current_set_index: int, character: str) -> tuple[int, int]:

@@ -163,28 +163,51 @@ class Demo:
             ends = await consumer.end_offsets(assignment)
             if since_ms is not None:
                 await consumer.seek_to_time(dict.fromkeys(assignment, since_ms))
-            starts = {pair: await consumer.position(pair) for pair in assignment}
+            starts = {
+                topic_partition: await consumer.position(topic_partition)
+                for topic_partition in assignment
+            }
             task = self.progress.add_task(
                 f"{title} (offsets)",
-                total=float(sum(ends[pair] - starts[pair] for pair in assignment)),
+                total=float(
+                    sum(
+                        ends[topic_partition] - starts[topic_partition]
+                        for topic_partition in assignment
+                    )
+                ),
             )
-            waiting = {pair for pair in assignment if starts[pair] < ends[pair]}
+            waiting = {
+                topic_partition
+                for topic_partition in assignment
+                if starts[topic_partition] < ends[topic_partition]
+            }
             while waiting:
                 polled = await consumer.getmany(max_records=20_000, timeout_ms=SILENCE_MS)
                 if not polled:
                     raise ProofFailed(f"{title}: no records came for {SILENCE_MS} ms")
-                for pair, records in polled.items():
-                    rows = seen[pair.partition]
+                for topic_partition, records in polled.items():
+                    rows = seen[topic_partition.partition]
                     for record in records:
                         rows.append(
                             Seen(
                                 record.offset, record.timestamp_ms, record.key, record.value or b""
                             )
                         )
-                at = {pair: await consumer.position(pair) for pair in assignment}
-                waiting = {pair for pair in waiting if at[pair] < ends[pair]}
+                at = {
+                    topic_partition: await consumer.position(topic_partition)
+                    for topic_partition in assignment
+                }
+                waiting = {
+                    topic_partition
+                    for topic_partition in waiting
+                    if at[topic_partition] < ends[topic_partition]
+                }
                 self.progress.update(
-                    task, completed=sum(at[pair] - starts[pair] for pair in assignment)
+                    task,
+                    completed=sum(
+                        at[topic_partition] - starts[topic_partition]
+                        for topic_partition in assignment
+                    ),
                 )
         seconds = time.perf_counter() - begin
         count = sum(map(len, seen.values()))

@@ -49,18 +49,25 @@ class SentHeartbeatSet:
     """The Raft groups that this node's heartbeats to one peer cover: those led here with a replica there.
 
     Invariants:
-    - `_hash` is the `hash_of_led_groups` of the groups.
+    - `_groups_hash` is the `hash_of_led_groups` of the groups.
     - `_version` increases with each change, and is 0 only until the first group is added.
     - `refused` holds only groups of the set.
     - `_changed_groups` has at most _REMOVED_MAX more groups than the set.
     """
 
-    __slots__ = ("_agreed_version", "_changed_groups", "_groups", "_hash", "_version", "refused")
+    __slots__ = (
+        "_agreed_version",
+        "_changed_groups",
+        "_groups",
+        "_groups_hash",
+        "_version",
+        "refused",
+    )
 
     def __init__(self) -> None:
         self._groups: dict[GroupId, LedGroup] = {}
         self._version = 0
-        self._hash = 0
+        self._groups_hash = 0
         self._agreed_version = 0
         self._changed_groups: dict[GroupId, int] = {}
         """Groups that changed after version `_agreed_version`, with the version of their last change."""
@@ -82,9 +89,9 @@ class SentHeartbeatSet:
         if existing_group is not None:
             if existing_group.term == term:
                 return
-            self._hash -= hash_of_group_and_term(group_id, existing_group.term)
+            self._groups_hash -= hash_of_group_and_term(group_id, existing_group.term)
         self._groups[group_id] = LedGroup(group_id, term, leader)
-        self._hash = (self._hash + hash_of_group_and_term(group_id, term)) & _MASK
+        self._groups_hash = (self._groups_hash + hash_of_group_and_term(group_id, term)) & _MASK
         self._note_change(group_id)
 
     def remove(self, group_id: GroupId) -> None:
@@ -93,7 +100,9 @@ class SentHeartbeatSet:
         """
         removed_group = self._groups.pop(group_id, None)
         if removed_group is not None:
-            self._hash = (self._hash - hash_of_group_and_term(group_id, removed_group.term)) & _MASK
+            self._groups_hash = (
+                self._groups_hash - hash_of_group_and_term(group_id, removed_group.term)
+            ) & _MASK
             self._note_change(group_id)
 
     def _note_change(self, group_id: GroupId) -> None:
@@ -107,12 +116,14 @@ class SentHeartbeatSet:
     def build_heartbeat(self, boot_id: int) -> Heartbeat:
         """Build the next heartbeat for the peer."""
         if self._version and not self._agreed_version:
-            return Heartbeat(boot_id, self._version, self._hash, tuple(self._groups.values()))
+            return Heartbeat(
+                boot_id, self._version, self._groups_hash, tuple(self._groups.values())
+            )
         changes = tuple(
             self._groups.get(group_id) or LedGroup(group_id, NO_TERM)
             for group_id in self._changed_groups
         )
-        return Heartbeat(boot_id, self._version, self._hash, None, changes=changes)
+        return Heartbeat(boot_id, self._version, self._groups_hash, None, changes=changes)
 
     def on_response(self, response: HeartbeatAnswer) -> list[GroupId]:
         """Record which groups the peer's heartbeat response says that it does not follow.

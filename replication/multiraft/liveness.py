@@ -138,7 +138,7 @@ class FailureDetector:
     ) -> None:
         """Include a group that this node leads in the heartbeats to `nodes`, and to no other nodes."""
         for node_id in nodes:
-            self._peer(node_id).groups_led_here.add(group_id, term, leader)
+            self._get_or_add_peer(node_id).groups_led_here.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
             if node_id not in nodes:
                 peer.groups_led_here.remove(group_id)
@@ -150,7 +150,7 @@ class FailureDetector:
 
     def stop_following(self, group_id: GroupId, node_id: NodeId) -> None:
         """Record that the local replica no longer follows the leader on that node."""
-        self._peer(node_id).groups_led_by_peer.mark_not_followed(group_id)
+        self._get_or_add_peer(node_id).groups_led_by_peer.mark_not_followed(group_id)
 
     # -- queries from local groups -------------------------------------------------------------
 
@@ -198,7 +198,7 @@ class FailureDetector:
 
     def handle_heartbeat(self, node_id: NodeId, heartbeat: Heartbeat) -> HeartbeatAnswer:
         """Process a peer's heartbeat, and return the response."""
-        peer = self._peer(node_id)
+        peer = self._get_or_add_peer(node_id)
         peer_led_groups = peer.groups_led_by_peer
         if peer_led_groups.boot_id not in {0, heartbeat.boot_id}:
             self._drop_peer_leaderships(peer)
@@ -225,7 +225,7 @@ class FailureDetector:
 
     def on_heartbeat_response(self, node_id: NodeId, response: HeartbeatAnswer) -> None:
         """Process a peer's response to this node's heartbeat."""
-        peer = self._peer(node_id)
+        peer = self._get_or_add_peer(node_id)
         groups_led_here = peer.groups_led_here
         if peer.boot_id not in {0, response.boot_id}:
             for group_id in groups_led_here.groups():
@@ -241,7 +241,7 @@ class FailureDetector:
 
     def record_response(self, node_id: NodeId) -> None:
         """Record that the node sent a response of any kind on the control stream."""
-        peer = self._peer(node_id)
+        peer = self._get_or_add_peer(node_id)
         peer.last_response_ms = self._clock.monotonic_ms()
         if not peer.is_responding:
             peer.is_responding = True
@@ -250,7 +250,7 @@ class FailureDetector:
 
     def mark_suspect(self, node_id: NodeId) -> None:
         """Shorten the time until a node counts as dead, because its control stream to this node ended."""
-        peer = self._peer(node_id)
+        peer = self._get_or_add_peer(node_id)
         if peer.suspect_since_ms is None:
             peer.suspect_since_ms = self._clock.monotonic_ms()
 
@@ -287,7 +287,7 @@ class FailureDetector:
     def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
         """Set the nodes that get this node's heartbeats. Others are forgotten once they are silent."""
         for node_id in neighbours:
-            self._peer(node_id)
+            self._get_or_add_peer(node_id)
         if len(self._peers) > len(neighbours):
             self._peers = {
                 node_id: peer
@@ -298,7 +298,7 @@ class FailureDetector:
                 or peer.groups_led_here.groups()
             }
 
-    def _peer(self, node_id: NodeId) -> _PeerLiveness:
+    def _get_or_add_peer(self, node_id: NodeId) -> _PeerLiveness:
         peer = self._peers.get(node_id)
         if peer is None:
             peer = self._peers[node_id] = _PeerLiveness()

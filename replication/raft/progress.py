@@ -36,11 +36,11 @@ class PeerProgress:
     The leader also has one for itself, of which it uses only `match`.
 
     Invariant: `match <= next.end`. The peer has fsynced its log up to `match`, which decreases only
-    when the peer reports that it lost its log. `inflight_bytes` is the sum over `_inflight`.
+    when the peer reports that it lost its log. `inflight_bytes` is the sum over `_inflight_ends_and_sizes`.
     """
 
     __slots__ = (
-        "_inflight",
+        "_inflight_ends_and_sizes",
         "commit_needed_for_install",
         "inflight_bytes",
         "match",
@@ -67,13 +67,13 @@ class PeerProgress:
         """In state INSTALL, the commit position at which the install may begin. None once it has
         begun.
         """
-        self._inflight: list[tuple[Position, int]] = []
+        self._inflight_ends_and_sizes: list[tuple[Position, int]] = []
         self.inflight_bytes = 0
 
     def record_sent(self, sent_end: LogPosition, size_bytes: int) -> None:
         """Record that the entries up to `sent_end` were sent to the peer, and are not acknowledged yet."""
         self.next = sent_end
-        self._inflight.append((sent_end.end, size_bytes))
+        self._inflight_ends_and_sizes.append((sent_end.end, size_bytes))
         self.inflight_bytes += size_bytes
 
     def acknowledge(self, match: Position) -> bool:
@@ -83,7 +83,7 @@ class PeerProgress:
         if match <= self.match:
             return False
         self.match = match
-        inflight = self._inflight
+        inflight = self._inflight_ends_and_sizes
         acknowledged_count = bisect_left(inflight, (match + 1,))
         for _, size_bytes in inflight[:acknowledged_count]:
             self.inflight_bytes -= size_bytes
@@ -115,5 +115,5 @@ class PeerProgress:
         self.probe_in_flight = False
         self.sent_commit_end = Position(0)
         self.commit_needed_for_install = None
-        self._inflight.clear()
+        self._inflight_ends_and_sizes.clear()
         self.inflight_bytes = 0

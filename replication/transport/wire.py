@@ -116,15 +116,15 @@ def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]
         wire.group_id = group_id
         header = wire.SerializeToString()
         if not frames:
-            parts += (_APPENDS_TAG, _varint(len(header)), header)
+            parts += (_APPENDS_TAG, _encode_varint(len(header)), header)
             continue
-        length = _varint(len(frames))
+        length = _encode_varint(len(frames))
         size = len(header) + len(_ENTRIES_TAG) + len(length) + len(frames)
-        parts += (_APPENDS_TAG, _varint(size), header, _ENTRIES_TAG, length, frames)
+        parts += (_APPENDS_TAG, _encode_varint(size), header, _ENTRIES_TAG, length, frames)
     return b"".join(parts)
 
 
-def _varint(value: int) -> bytes:
+def _encode_varint(value: int) -> bytes:
     varint_bytes = bytearray()
     while value > 0x7F:
         varint_bytes.append(value & 0x7F | 0x80)

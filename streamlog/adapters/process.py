@@ -133,8 +133,8 @@ def count_open_connections(ports: Iterable[int]) -> int:
 def stop_event_for_signals() -> asyncio.Event:
     """Install handlers for SIGINT and SIGTERM, and return an `asyncio.Event` that they set."""
     stop = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        _on_signal(number, stop.set)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        _on_signal(signal_number, stop.set)
     return stop
 
 
@@ -143,10 +143,10 @@ def on_reload_signal(callback: Callable[[], None]) -> None:
     _on_signal(signal.SIGHUP, callback)
 
 
-def _on_signal(number: signal.Signals, callback: Callable[[], None]) -> None:
+def _on_signal(signal_number: signal.Signals, callback: Callable[[], None]) -> None:
     """Install a signal handler, and unblock the signal in case `streamlog.cli.entry` has blocked it."""
-    asyncio.get_running_loop().add_signal_handler(number, callback)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+    asyncio.get_running_loop().add_signal_handler(signal_number, callback)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal_number})
 
 
 def has_notify_socket() -> bool:

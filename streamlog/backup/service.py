@@ -80,7 +80,9 @@ class BackupService:
     async def _restore_frames(
         self, call: IncomingCall, request: pb.RestoreFramesRequest
     ) -> pb.RestoreFramesResponse:
-        async def fill(partition: LocalPartition, answer: pb.RestoreFramesResponse) -> None:
+        async def restore_into_partition(
+            partition: LocalPartition, answer: pb.RestoreFramesResponse
+        ) -> None:
             topic = self._view.topic_by_id(request.topic_id)
             # Without dense offsets, an election would take the offset of a record.
             if topic is None or not (topic.config.restore_in_progress and topic.slot_bits):
@@ -91,4 +93,6 @@ class BackupService:
         empty_response = pb.RestoreFramesResponse(
             topic_id=request.topic_id, partition=request.partition
         )
-        return await answer_from_local_leader(self._partitions.for_call(call), empty_response, fill)
+        return await answer_from_local_leader(
+            self._partitions.for_call(call), empty_response, restore_into_partition
+        )

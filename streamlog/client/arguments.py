@@ -180,14 +180,14 @@ def is_utf8_encodable(value: str) -> bool:
     return True
 
 
-def checked_topic_partition(pair: object) -> TopicPartition:
+def checked_topic_partition(topic_partition: object) -> TopicPartition:
     """Validate a (topic, number) pair, and return it as a `TopicPartition`.
 
     A valid pair takes little time, because some callers check one for every record.
     """
-    if not isinstance(pair, _PAIR_TYPES) or len(pair) != 2:
-        raise TypeError(f"a partition is {pair!r}; give a pair (topic, number)")
-    topic, number = pair
+    if not isinstance(topic_partition, _PAIR_TYPES) or len(topic_partition) != 2:
+        raise TypeError(f"a partition is {topic_partition!r}; give a pair (topic, number)")
+    topic, number = topic_partition
     if type(topic) is not str or not topic:
         topic = topic_name(topic)
     if type(number) is not int or number < 0:
@@ -208,12 +208,12 @@ def checked_partition_number(number: object) -> int:
     return partition_number
 
 
-def topic_partitions(pairs: Iterable[object]) -> list[TopicPartition]:
+def topic_partitions(partitions: Iterable[object]) -> list[TopicPartition]:
     """Validate (topic, number) pairs, and unwrap a single collection of pairs.
 
     This lets `pause([("orders", 0)])` mean the same as `pause(("orders", 0))`.
     """
-    partition_pairs = checked_list("partitions", pairs, "pairs (topic, number)")
+    partition_pairs = checked_list("partitions", partitions, "pairs (topic, number)")
     if len(partition_pairs) == 1 and _is_collection_of_pairs(partition_pairs[0]):
         partition_pairs = list(partition_pairs[0])
     return [checked_topic_partition(topic_and_number) for topic_and_number in partition_pairs]

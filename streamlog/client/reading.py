@@ -366,7 +366,7 @@ class Reading:
         async with self._make_consumer() as consumer:
             ranges = await self._resolve_ranges(consumer)
             ids = await self._topic_and_cluster_ids(
-                consumer, [offset_range.pair.topic for offset_range in ranges]
+                consumer, [offset_range.topic_partition.topic for offset_range in ranges]
             )
         undivided_splits = [
             Split(*topic_partition, start, end, *ids[topic_partition.topic])

@@ -25,7 +25,7 @@ POLL_MS: Final = 500
 class OffsetRange(NamedTuple):
     """A range of offsets in one partition. The end is exclusive."""
 
-    pair: TopicPartition
+    topic_partition: TopicPartition
     start: int
     end: int
 

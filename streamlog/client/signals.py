@@ -60,7 +60,7 @@ os.register_at_fork(after_in_child=_restore_handlers)  # A child has none of its
 def exit_on_sigterm() -> Iterator[None]:
     """Make SIGTERM raise SystemExit in the block, as Ctrl-C raises KeyboardInterrupt."""
 
-    def terminate(number: int, frame: FrameType | None) -> None:
+    def terminate(signal_number: int, frame: FrameType | None) -> None:
         _restore_handlers()
         raise SystemExit(EXIT_TERMINATED)
 
@@ -93,8 +93,8 @@ class _WorkerSignalHandler:
             stop()
         elif not self._stop_functions:
             self._wake_periodically()
-            for number in (signal.SIGINT, signal.SIGTERM):
-                _install_handler_if_default(number, self._on_signal)
+            for signal_number in (signal.SIGINT, signal.SIGTERM):
+                _install_handler_if_default(signal_number, self._on_signal)
         self._stop_functions.append(stop)
 
     def remove(self, stop: Callable[[], None]) -> None:
@@ -106,9 +106,9 @@ class _WorkerSignalHandler:
             del _WORKERS_BY_LOOP[self._loop]
             self._all_ended.set()
 
-    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, signal_number: int, frame: FrameType | None) -> None:
         _restore_handlers()
-        self.received_signal = number
+        self.received_signal = signal_number
         for stop in self._stop_functions:
             self._loop.call_soon_threadsafe(stop)
 
@@ -118,12 +118,12 @@ class _WorkerSignalHandler:
         If several workers call this, only the first delivers the signal.
         """
         await self._all_ended.wait()
-        number = self.received_signal
+        signal_number = self.received_signal
         self.received_signal = None
-        if number == signal.SIGTERM:
+        if signal_number == signal.SIGTERM:
             _exit_as_terminated()
-        elif number is not None:
-            signal.raise_signal(number)
+        elif signal_number is not None:
+            signal.raise_signal(signal_number)
         await asyncio.sleep(0)  # asyncio.run answers Ctrl-C by cancelling the main task.
 
 

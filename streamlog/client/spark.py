@@ -269,7 +269,7 @@ class _BatchReader(_SplitReader, DataSourceReader):
 
 
 class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailableNow):
-    _available: list[Split] | None = None
+    _splits_available_at_start: list[Split] | None = None
     """The offsets that existed when a query with the trigger `availableNow` started."""
 
     @cached_property
@@ -288,15 +288,15 @@ class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailab
         )
 
     def prepareForTriggerAvailableNow(self) -> None:
-        self._available = self._look_up_splits(self._client, "earliest")
+        self._splits_available_at_start = self._look_up_splits(self._client, "earliest")
 
     def latestOffset(self, start: Offset, limit: ReadLimit) -> Offset:
         position = _splits_from_offset(start)
-        logs = self._available
+        logs = self._splits_available_at_start
         if not start:
             logs = self._look_up_splits(self._client, self._selection.start)
-            if self._available is not None:
-                self._available = logs
+            if self._splits_available_at_start is not None:
+                self._splits_available_at_start = logs
         elif logs is None:
             logs = self._look_up_splits(self._client, "earliest")
         if loss_description := "; ".join(

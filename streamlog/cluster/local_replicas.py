@@ -203,11 +203,11 @@ class LocalReplicas:
                 continue
             if local_state.creations_forgotten and not self._is_node_registered():
                 continue
-            if not await self._reconcile(self._state, self._applied_metadata_offset):
+            if not await self._reconcile_with_metadata(self._state, self._applied_metadata_offset):
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
                 self._reconcile_needed.set()
 
-    async def _reconcile(self, state: MetadataState, end: Position) -> bool:
+    async def _reconcile_with_metadata(self, state: MetadataState, end: Position) -> bool:
         """Create and remove local replicas of the changed topics, to match the metadata `state`.
 
         Return False if something failed or must wait, so that the caller has to try again.

@@ -51,14 +51,14 @@ For small batches, that is faster than using a thread.
 class PendingAppend:
     """Tracks a produced batch until its result is final (settled), and may be sent to the producer."""
 
-    __slots__ = ("_callback", "append", "error", "is_settled")
+    __slots__ = ("_on_settled_callback", "append", "error", "is_settled")
 
     def __init__(self, append: PartitionAppendResult) -> None:
         self.append = append
         self.error: BaseException | None = append.error
         """Why the batch was refused or lost. It is final only once the append is settled."""
         self.is_settled = append.ready is None
-        self._callback: Callable[[], None] | None = None
+        self._on_settled_callback: Callable[[], None] | None = None
 
     def call_when_settled(self, callback: Callable[[], None]) -> None:
         """Call `callback` once the append's result is final, which may be now.
@@ -68,7 +68,7 @@ class PendingAppend:
         if self.is_settled:
             callback()
         else:
-            self._callback = callback
+            self._on_settled_callback = callback
 
     def settle(self, failure: BaseException | None) -> None:
         """Mark the append's result as final, and run the callback.
@@ -77,8 +77,8 @@ class PendingAppend:
         """
         self.error = failure or self.error
         self.is_settled = True
-        callback = self._callback
-        self._callback = None
+        callback = self._on_settled_callback
+        self._on_settled_callback = None
         if callback is not None:
             callback()
 

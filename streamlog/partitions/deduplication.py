@@ -71,8 +71,9 @@ class Deduplicator:
         offsets_by_id: dict[bytes, int] = {}
         new_records_by_id: dict[bytes, Record] = {}
         for record_id, record in zip(record_ids, sent_record_set.records, strict=True):
-            if (position := index.positions.get(record_id)) and position[1] > since_ms:
-                offsets_by_id[record_id] = position[0]
+            offset, append_time_ms = index.positions.get(record_id, (0, since_ms))
+            if append_time_ms > since_ms:  # An unknown id counts as one that has left the window.
+                offsets_by_id[record_id] = offset
             else:
                 new_records_by_id.setdefault(record_id, record)
         if not new_records_by_id:

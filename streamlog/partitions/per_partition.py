@@ -67,11 +67,12 @@ async def answer_each_in_order(
 async def answer_from_local_leader(
     partitions: LocalPartitions,
     answer: PartitionAnswerT,
-    fill: Callable[[LocalPartition, PartitionAnswerT], Awaitable[None]],
+    complete_answer: Callable[[LocalPartition, PartitionAnswerT], Awaitable[None]],
 ) -> PartitionAnswerT:
-    """Run `fill` on the partition that `answer` names, if this node leads it, and return `answer`.
+    """Run `complete_answer` on the partition that `answer` names, and return `answer`.
 
-    If this node does not lead the partition, or if `fill` fails, the error is stored in `answer`.
+    If this node does not lead the partition, or if `complete_answer` fails, the error is stored in
+    `answer`.
     """
     try:
         partition = partitions.find_leader(answer.topic_id, answer.partition)
@@ -79,7 +80,7 @@ async def answer_from_local_leader(
         answer.error.CopyFrom(to_proto(error))
         return answer
     try:
-        await fill(partition, answer)
+        await complete_answer(partition, answer)
     except (StreamlogError, ReplicationError, TimeoutError) as error:
         answer.error.CopyFrom(to_proto(partitions.to_client_error(partition, error)))
     return answer

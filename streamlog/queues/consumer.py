@@ -60,7 +60,7 @@ class _PendingDelivery:
 
 
 @dataclass(slots=True)
-class _PendingResults:
+class _UnsentSettleResults:
     """The settlement results of one request that are not sent yet."""
 
     revision: int
@@ -86,7 +86,7 @@ class ConsumeStreamServer(QueueReceiver):
         self._permit = stream.call.permit
         self._loop = asyncio.get_running_loop()
         self._deliveries: deque[_PendingDelivery] = deque()
-        self._pending_results: deque[_PendingResults] = deque()
+        self._unsent_results: deque[_UnsentSettleResults] = deque()
         self._unsent_result_count = self._request_count = self._awaited_revision = 0
         self._results_timer: asyncio.TimerHandle | None = None
         self._results_due_s = 0.0
@@ -187,10 +187,12 @@ class ConsumeStreamServer(QueueReceiver):
         if settlements := request.settlements:
             results = await self._workers.apply_settlements(settlements)
             self._unsent_result_count += len(results)
-            self._pending_results.append(_PendingResults(self._commits.next_revision, results, inf))
+            self._unsent_results.append(
+                _UnsentSettleResults(self._commits.next_revision, results, inf)
+            )
             if self._workers.needs_round():
                 self._commits.request_commit()
-        if self._pending_results and (settlements or request.HasField("results_wait_ms")):
+        if self._unsent_results and (settlements or request.HasField("results_wait_ms")):
             self._send_results_within(request.results_wait_ms)
         if request.withdraw_credit and self.credit:
             self._end_credit()
@@ -199,7 +201,7 @@ class ConsumeStreamServer(QueueReceiver):
 
     def _send_results_within(self, wait_ms: int) -> None:
         """Make sure that the worker gets the results of all settlements so far within `wait_ms`."""
-        newest_results = self._pending_results[-1]
+        newest_results = self._unsent_results[-1]
         newest_results.due_s = min(newest_results.due_s, self._loop.time() + wait_ms / 1_000)
         if not wait_ms or self._unsent_result_count >= UNSENT_RESULTS_MAX:
             self._flush_results()
@@ -214,17 +216,17 @@ class ConsumeStreamServer(QueueReceiver):
 
     def _on_results_timer(self) -> None:
         self._results_timer = None
-        if not self._pending_results:
+        if not self._unsent_results:
             return
-        if (due_s := min(results.due_s for results in self._pending_results)) > self._results_due_s:
+        if (due_s := min(results.due_s for results in self._unsent_results)) > self._results_due_s:
             self._set_results_timer(due_s)
         else:
             self._flush_results()
 
     def _flush_results(self) -> None:
         """Have the results of all settlements sent to the worker as soon as they are committed."""
-        if self._pending_results:
-            self._awaited_revision = self._pending_results[-1].revision
+        if self._unsent_results:
+            self._awaited_revision = self._unsent_results[-1].revision
             if self._awaited_revision == self._commits.next_revision:
                 self._commits.request_commit(at_once=True)
         self._writer_wakeup.notify()
@@ -287,7 +289,7 @@ class ConsumeStreamServer(QueueReceiver):
     async def _write_responses(self) -> None:
         commits = self._commits
         deliveries = self._deliveries
-        results = self._pending_results
+        results = self._unsent_results
         while (deliveries or results or not self._is_closing) and not self._is_abandoned:
             commits.check_running()
             revision = deliveries[0].revision if deliveries else inf
@@ -311,10 +313,9 @@ class ConsumeStreamServer(QueueReceiver):
         if self._deliveries and self._deliveries[0].revision <= commits.committed_revision:
             await self._add_delivery(self._deliveries.popleft(), response)
         while (
-            self._pending_results
-            and self._pending_results[0].revision <= commits.committed_revision
+            self._unsent_results and self._unsent_results[0].revision <= commits.committed_revision
         ):
-            response.results.extend(self._pending_results.popleft().results)
+            response.results.extend(self._unsent_results.popleft().results)
         self._unsent_result_count -= len(response.results)
         while (
             self._uncommitted_deliveries

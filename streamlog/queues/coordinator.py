@@ -110,14 +110,14 @@ class QueueSupervisor:
 
         Return False if the queue is unknown or already runs, or if queues may not be started yet.
         """
-        queue_id = self._id_of(name)
+        queue_id = self._find_queue_id(name)
         if queue_id is None or queue_id in self._started_ids or not self._may_start_queues:
             return False
         self._started_ids[queue_id] = None
         self._tasks.start(self._run_and_restart(name, queue_id), f"queue {name}")
         return True
 
-    def _id_of(self, name: str) -> int | None:
+    def _find_queue_id(self, name: str) -> int | None:
         queue_state = self._state().get(name)
         return None if queue_state is None else queue_state.head.queue_id
 
@@ -136,7 +136,7 @@ class QueueSupervisor:
             await self._tasks.stop()
 
     async def _run_and_restart(self, name: str, queue_id: int) -> None:
-        while self._id_of(name) == queue_id:
+        while self._find_queue_id(name) == queue_id:
             try:
                 self.running[queue_id] = self._make_queue(self._state()[name], self._metadata)
                 await self.running[queue_id].run()

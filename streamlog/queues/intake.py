@@ -252,7 +252,7 @@ class TopicIntake:
                 ):
                     last_range = reserved_by_partition[partition][-1]
                     remaining_count = min(
-                        end, last_range.offset + last_range.length
+                        end, last_range.offset + last_range.offset_count
                     ) - self._cursor_of_level(partition, level)
                     if remaining_count <= 0:
                         break
@@ -449,7 +449,9 @@ class TopicIntake:
         while key := self._next_postponed_key():
             postponed_keys.move_to_back(key)
             try:
-                await self._load_from(key[0], postponed_keys.first_postponed_offset(key) or 0)
+                await self._load_records_from(
+                    key[0], postponed_keys.first_postponed_offset(key) or 0
+                )
             except StreamlogError as error:
                 self.problems[key[0]] = error.message
                 await asyncio.sleep(RETRY_S_MAX)
@@ -543,9 +545,9 @@ class TopicIntake:
             self._on_read()
 
     async def _load_at_cursor(self, partition: PartitionId, level: range) -> None:
-        await self._load_from(partition, self._cursor_of_level(partition, level))
+        await self._load_records_from(partition, self._cursor_of_level(partition, level))
 
-    async def _load_from(self, partition: PartitionId, offset: int) -> None:
+    async def _load_records_from(self, partition: PartitionId, offset: int) -> None:
         self.problems.pop(partition, None)
         if self._topic_access.cached_batch(partition, offset):
             return

@@ -33,8 +33,8 @@ class _WatchedValue:
     """One watched piece of metadata, with its last seen value and the callbacks that watch it."""
 
     last_value: object
-    """The value that all followers have seen, or _STALE if they may have seen different ones."""
-    followers: dict[MetadataCallback, None] = field(default_factory=dict)
+    """The value that all callbacks have seen, or _STALE if they may have seen different ones."""
+    callbacks: dict[MetadataCallback, None] = field(default_factory=dict)
 
 
 class MetadataWatch:
@@ -47,31 +47,31 @@ class MetadataWatch:
         self._subjects_by_callback: dict[MetadataCallback, dict[Subject, None]] = {}
         self._seen_topic_change_count = self._view.topic_changes.change_count
 
-    def watch(self, follower: MetadataCallback, subjects: Iterable[Subject]) -> None:
+    def watch(self, callback: MetadataCallback, subjects: Iterable[Subject]) -> None:
         """Set the topics and other metadata on whose change a callback is called.
 
         This replaces the callback's earlier subjects. The caller must just have read their current
         values.
         """
-        self.unwatch(follower)
-        self._subjects_by_callback[follower] = dict.fromkeys(subjects)
-        for subject in self._subjects_by_callback[follower]:
-            value = self._value_of(subject)
+        self.unwatch(callback)
+        self._subjects_by_callback[callback] = dict.fromkeys(subjects)
+        for subject in self._subjects_by_callback[callback]:
+            value = self._read_current_value(subject)
             entry = self._watched_values.setdefault(subject, _WatchedValue(value))
-            entry.followers[follower] = None
+            entry.callbacks[callback] = None
             if entry.last_value is not value:
                 entry.last_value = _STALE
 
-    def unwatch(self, follower: MetadataCallback) -> None:
+    def unwatch(self, callback: MetadataCallback) -> None:
         """Stop notifying a callback of any change of the metadata."""
-        for subject in self._subjects_by_callback.pop(follower, ()):
-            del (followers := self._watched_values[subject].followers)[follower]
-            if not followers:
+        for subject in self._subjects_by_callback.pop(callback, ()):
+            del (callbacks := self._watched_values[subject].callbacks)[callback]
+            if not callbacks:
                 del self._watched_values[subject]
 
     def notify(self) -> None:
         """Call each callback that watches a subject that has changed."""
-        callbacks: dict[MetadataCallback, None] = {}
+        due_callbacks: dict[MetadataCallback, None] = {}
         changes = self._view.topic_changes
         changed_topics = changes.changed_since(self._seen_topic_change_count)
         self._seen_topic_change_count = changes.change_count
@@ -86,13 +86,13 @@ class MetadataWatch:
         for subject in filter(self._watched_values.__contains__, subjects):
             entry = self._watched_values[subject]
             previous_value = entry.last_value
-            entry.last_value = self._value_of(subject)
+            entry.last_value = self._read_current_value(subject)
             if previous_value is not entry.last_value and previous_value != entry.last_value:
-                callbacks |= entry.followers
-        for callback in callbacks:
+                due_callbacks |= entry.callbacks
+        for callback in due_callbacks:
             callback()
 
-    def _value_of(self, subject: Subject) -> object:
+    def _read_current_value(self, subject: Subject) -> object:
         if isinstance(subject, str):
             return self._view.topic(subject)
         if isinstance(subject, int):

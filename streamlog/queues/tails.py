@@ -102,7 +102,7 @@ class PartitionTails:
         """End a reader's wait, after letting it skip the records that its filters left out."""
         if (tail := self.leave(reader)) is None or reader.woken.done():
             return
-        _skip_to(reader, tail.offset)
+        _advance_reader_to(reader, tail.offset)
         reader.woken.set_result(result)
 
     def leave(self, reader: WaitingReader) -> _Tail | None:
@@ -140,7 +140,7 @@ class PartitionTails:
                     end = min(end, tail.offset + TURN_RECORDS_MAX)
                 for reader in _readers_to_wake(tail, batch, end):
                     if reader.offset < end and not reader.woken.done():
-                        _skip_to(reader, tail.offset)
+                        _advance_reader_to(reader, tail.offset)
                         reader.offset = reader.read_cached(reader.offset, bounds)
                         if reader.offset < end:
                             self.wake(reader, bounds)
@@ -149,7 +149,7 @@ class PartitionTails:
                 batch = self._topic_access.cached_batch(partition, end)
 
 
-def _skip_to(reader: WaitingReader, end: int) -> None:
+def _advance_reader_to(reader: WaitingReader, end: int) -> None:
     if reader.offset < end:
         start = reader.offset
         reader.offset = end

@@ -76,7 +76,7 @@ class QueueWorkers:
         self._intake = intake
         self._tasks = tasks
         self.current_time = moment
-        self._catch_up = catch_up
+        self._catch_up_with_topics = catch_up
         self.inherited_leases = InheritedLeases(dispatcher, intake, moment, commits.request_commit)
         self.deliveries = DeliveryBuilder(dispatcher, topic_access, moment, commits.wake)
         self.receivers = WaitingReceivers(dispatcher)
@@ -240,7 +240,7 @@ class QueueWorkers:
         call = _ReceiveCall(request, self._accepted_partitions(request))
         with self.attach_receiver(call, user, call.served.set):
             if not wait_ms and self._dispatcher.open_messages.counts[READY] <= request.max_messages:
-                await self._catch_up()
+                await self._catch_up_with_topics()
             if call.partitions is not None:
                 await self._read_until_deliverable(call.partitions)
             self.commits.check_running()
@@ -360,6 +360,6 @@ class QueueWorkers:
 
     def end(self) -> None:
         """Wake all receivers, and drop the reference to the queue, which has ended."""
-        self._catch_up = lambda: asyncio.sleep(0)
+        self._catch_up_with_topics = lambda: asyncio.sleep(0)
         for wake in self._attached_receivers.values():
             wake()

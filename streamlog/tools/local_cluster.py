@@ -115,7 +115,7 @@ class LocalCluster:
         first_ports: Mapping[str, int] | None = None,
         defaults: Mapping[str, str] | None = None,
     ) -> None:
-        self._defaults = {**NODE_DEFAULTS, **(defaults or {})}
+        self._default_variables = {**NODE_DEFAULTS, **(defaults or {})}
         chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
         self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
@@ -253,7 +253,7 @@ class LocalCluster:
             directory.renew(self.certs)  # The directory may be more than a year old.
         directory.init(self.certs, dict.fromkeys(self.addresses, (HOST, "localhost")), [ADMIN])
 
-    def _security_of(self, node: int) -> dict[str, str]:
+    def _security_variables_of(self, node: int) -> dict[str, str]:
         if not self.secure:
             return {}
         return {
@@ -389,9 +389,9 @@ class LocalCluster:
                     "--stop-with-input",
                 ],
                 env={
-                    **self._defaults,
+                    **self._default_variables,
                     **os.environ,
-                    **self._security_of(node),
+                    **self._security_variables_of(node),
                     **self._listeners_of(node),
                 },
                 stdin=subprocess.PIPE,

@@ -120,13 +120,13 @@ async def contents(bootstrap: str) -> Contents:
 
 
 async def _read(bootstrap: str, topic: str, partition: int) -> dict[str, Any]:
-    pair = (topic, partition)
+    topic_partition = (topic, partition)
     records: list[Any] = []
     async with Consumer(bootstrap, policy=PATIENT) as consumer:
-        (start,) = (await consumer.beginning_offsets([pair])).values()
-        (end,) = (await consumer.end_offsets([pair])).values()
-        consumer.assign([pair], start="earliest")
-        while await consumer.position(pair) < end:
+        (start,) = (await consumer.beginning_offsets([topic_partition])).values()
+        (end,) = (await consumer.end_offsets([topic_partition])).values()
+        consumer.assign([topic_partition], start="earliest")
+        while await consumer.position(topic_partition) < end:
             for taken in (await consumer.getmany(timeout_ms=1_000)).values():
                 records += [
                     as_json(r.offset, r.timestamp_ms, r.key, r.value, r.headers) for r in taken

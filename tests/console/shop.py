@@ -80,7 +80,9 @@ async def _take_orders(client: Client) -> None:
     )
     for group, topic in {**GROUPS, "billing": "orders"}.items():
         ends = await admin.list_offsets([(topic, n) for n in range(TOPICS[topic])], "latest")
-        offsets = {(topic, pair.partition): end.offset for pair, end in ends.items()}
+        offsets = {
+            (topic, topic_partition.partition): end.offset for topic_partition, end in ends.items()
+        }
         if group == "billing":
             bad = stored[BAD_ORDER - FIRST_ORDER]
             offsets[topic, bad.partition] = bad.offset

@@ -64,7 +64,9 @@ def test_find_the_stuck_group_see_its_record_and_skip_it(page, on_cluster):
     expect(page.get_by_text("The group was reset in 1 partition.")).to_be_visible()
     expect(stuck).to_have_count(0)
     after = on_cluster(offsets)
-    assert sorted(after[pair].offset - before[pair].offset for pair in after) == [0] * 5 + [1]
+    assert sorted(
+        after[topic_partition].offset - before[topic_partition].offset for topic_partition in after
+    ) == [0] * 5 + [1]
 
 
 def test_find_an_order_by_its_key(page):

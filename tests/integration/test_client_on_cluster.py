@@ -92,29 +92,29 @@ async def test_positions(cluster: LocalCluster) -> None:
         Producer(cluster.bootstrap) as producer,
     ):
         await admin.create_topic("t", partitions=1, replication_factor=3)
-        pair = TopicPartition("t", 0)
+        topic_partition = TopicPartition("t", 0)
         for number in range(10):
             await producer.send("t", b"%d" % number, timestamp_ms=1_000 * number, partition=0)
         async with Consumer(cluster.bootstrap) as consumer:
-            consumer.assign([pair])
+            consumer.assign([topic_partition])
             everything = await read(consumer, 10)
             assert [record.value for record in everything] == [b"%d" % n for n in range(10)]
-            end = (await consumer.end_offsets([pair]))[pair]
-            assert await consumer.position(pair) == everything[-1].offset + 1 == end
-            await consumer.seek_to_time({pair: 6_500})
+            end = (await consumer.end_offsets([topic_partition]))[topic_partition]
+            assert await consumer.position(topic_partition) == everything[-1].offset + 1 == end
+            await consumer.seek_to_time({topic_partition: 6_500})
             assert (await read(consumer, 1))[0].value == b"7"
-            await consumer.seek(pair, everything[3].offset)
-            consumer.pause(pair)
+            await consumer.seek(topic_partition, everything[3].offset)
+            consumer.pause(topic_partition)
             assert await consumer.getmany(timeout_ms=200) == {}
-            consumer.resume(pair)
+            consumer.resume(topic_partition)
             assert (await read(consumer, 1))[0].value == b"3"
-            await consumer.seek(pair, 10**9)
+            await consumer.seek(topic_partition, 10**9)
             with pytest.raises(OffsetOutOfRange) as caught:
                 await consumer.getmany(timeout_ms=SILENCE_MS)
             told = int(caught.value.metadata["high_watermark"])
             assert told == end
         async with Consumer(cluster.bootstrap, above_end="earliest") as consumer:
-            consumer.assign([pair], start=10**9)
+            consumer.assign([topic_partition], start=10**9)
             assert (await read(consumer, 1))[0].value == b"0"
             with pytest.raises(TopicUnknown):
                 await consumer.end_offsets([("nope", 0)])

@@ -288,13 +288,15 @@ def test_kafka_python(node, stored, number, start):
     import kafka  # Importing it warns.
 
     consumer = kafka.KafkaConsumer(bootstrap_servers=node.kafka_bootstrap)
-    pair, found, in_time = kafka.TopicPartition(TOPIC, number), [], deadline()
+    topic_partition, found, in_time = kafka.TopicPartition(TOPIC, number), [], deadline()
     try:
-        consumer.assign([pair])
-        consumer.seek_to_beginning() if start == BEGINNING else consumer.seek(pair, start)
-        while consumer.position(pair) < (3 if number else stored.end):
+        consumer.assign([topic_partition])
+        consumer.seek_to_beginning() if start == BEGINNING else consumer.seek(
+            topic_partition, start
+        )
+        while consumer.position(topic_partition) < (3 if number else stored.end):
             in_time()
-            found += consumer.poll(timeout_ms=100).get(pair, [])
+            found += consumer.poll(timeout_ms=100).get(topic_partition, [])
     finally:
         consumer.close()
     assert by_offset(found) == ({} if number else stored.between(start))

@@ -237,16 +237,16 @@ def test_records_are_shown_up_to_an_open_transaction(visitor, client, topic):
 
 
 def test_a_reset_does_what_its_preview_showed(visitor, client, topic):
-    admin, pair = client.admin(), (topic, 0)
+    admin, topic_partition = client.admin(), (topic, 0)
     fill(client, topic, 10)
-    admin.reset_group_offsets(topic, {pair: 0}, create=True)
-    end = admin.list_offsets([pair], "latest")[pair].offset
+    admin.reset_group_offsets(topic, {topic_partition: 0}, create=True)
+    end = admin.list_offsets([topic_partition], "latest")[topic_partition].offset
     preview = visitor.open("/group/reset", group=topic, to="end")
-    assert admin.group_offsets(topic)[pair].offset == 0
+    assert admin.group_offsets(topic)[topic_partition].offset == 0
     fill(client, topic, 10)
     offsets = field_in(preview, 'name="offsets" value="(.*?)"')
     visitor.submit(str(preview.url), action="reset", offsets=offsets)
-    assert admin.group_offsets(topic)[pair].offset == end
+    assert admin.group_offsets(topic)[topic_partition].offset == end
     assert "out of range: offset 999" in visitor.read("/group/reset", group=topic, to=999)
     assert "already at these offsets" in visitor.read("/group/reset", group=topic, to=end)
 

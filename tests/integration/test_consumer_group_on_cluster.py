@@ -184,10 +184,10 @@ async def test_blocking_members(cluster: LocalCluster) -> None:
         with BlockingConsumer(cluster.bootstrap, group="blocking") as other:
             pairs = [("t", number) for number in range(PARTITIONS)]
             found = other.committed(pairs)
-            for pair, at in found.items():
+            for topic_partition, at in found.items():
                 # Behind the last record there may be a batch of a new leader.
                 assert at is not None
-                assert at.offset >= ends[pair.partition]
+                assert at.offset >= ends[topic_partition.partition]
 
     await asyncio.to_thread(work)
     assert [(what, count) for what, count, _ in diary] == [("assigned", 6), ("revoked", 6)]

@@ -125,16 +125,16 @@ def test_an_only_node_goes_on_when_it_is_told_twice(node: NodeProcess) -> None:
 
 def _read(node: NodeProcess, at_least: int) -> list[bytes]:
     """All that is committed, once there is so much."""
-    pair = TopicPartition("t", 0)
+    topic_partition = TopicPartition("t", 0)
     values: list[bytes] = []
     with Consumer(node.address) as consumer:
-        consumer.assign([pair], start="earliest")
+        consumer.assign([topic_partition], start="earliest")
 
         def ended() -> bool:
             for records in consumer.getmany(timeout_ms=500).values():
                 values.extend(record.value for record in records if record.value is not None)
-            end = consumer.end_offsets([pair])[pair]
-            return len(values) >= at_least and consumer.position(pair) >= end
+            end = consumer.end_offsets([topic_partition])[topic_partition]
+            return len(values) >= at_least and consumer.position(topic_partition) >= end
 
         until(ended, f"{at_least} records are read")
     return values

@@ -202,9 +202,9 @@ def test_a_bundle_has_no_secret_and_no_record(closed, as_admin):
         queue = client.queue("work")
         queue.reject(queue.receive(1, timeout_ms=60_000), SECRET)
         with client.consumer(group="billing", topics=["orders"], client_id=token) as consumer:
-            pair, record = TopicPartition("orders", 0), next(iter(consumer))
-            consumer.commit({pair: OffsetAndMetadata(record.offset + 1, SECRET)})
-            assert admin.group_offsets("billing")[pair].metadata == SECRET
+            topic_partition, record = TopicPartition("orders", 0), next(iter(consumer))
+            consumer.commit({topic_partition: OffsetAndMetadata(record.offset + 1, SECRET)})
+            assert admin.group_offsets("billing")[topic_partition].metadata == SECRET
             finds(["dead_letters"], **as_admin)
             key = (closed.certs / "node-1/peer.key").read_text()
             Path("other.log").write_text(f"{token} https://me:{SECRET}@idp/ {key} the end")

@@ -46,10 +46,10 @@ async def write(address: str, values: list[bytes]) -> None:
             await producer.send("t", value)
 
 
-async def read(address: str, count: int, pair: TopicPartition = PAIR) -> list[bytes]:
+async def read(address: str, count: int, topic_partition: TopicPartition = PAIR) -> list[bytes]:
     values: list[bytes] = []
     async with Consumer(address, policy=PATIENT) as consumer, asyncio.timeout(WAIT_S):
-        consumer.assign([pair], start="earliest")
+        consumer.assign([topic_partition], start="earliest")
         while len(values) < count:
             for records in (await consumer.getmany(timeout_ms=1_000)).values():
                 values += [record.value for record in records if record.value is not None]
@@ -271,7 +271,7 @@ async def test_a_long_log_of_an_old_term_is_refused(
                 break
             tried.add(partition)
             await all_serve(cluster, set(cluster.addresses))
-        pair = TopicPartition("t", partition)
+        topic_partition = TopicPartition("t", partition)
         newer = max(CONTROLLERS - {former})
         others = set(cluster.addresses) - {former}
         await all_serve(cluster, others)
@@ -312,7 +312,7 @@ async def test_a_long_log_of_an_old_term_is_refused(
         assert f"--pass-over {newer}" in refused.stderr
         forced = await streamlog(*command, better, *consents)
         assert forced.returncode == 0, forced.stderr
-        assert await read(better, 2, pair) == [b"before", b"since"]
+        assert await read(better, 2, topic_partition) == [b"before", b"since"]
     finally:
         cluster.kill_all()
 

@@ -35,7 +35,10 @@ def bounds(shell: Shell) -> dict[int, tuple[int, int]]:
     with Admin(shell.bootstrap) as admin:
         starts = admin.list_offsets(pairs, "earliest")
         ends = admin.list_offsets(pairs, "latest")
-    return {pair.partition: (start.offset, ends[pair].offset) for pair, start in starts.items()}
+    return {
+        topic_partition.partition: (start.offset, ends[topic_partition].offset)
+        for topic_partition, start in starts.items()
+    }
 
 
 def described(shell: Shell, group: str) -> dict[str, Any]:
@@ -66,7 +69,10 @@ def listed(shell: Shell, group: str, *options: str) -> dict[str, Any]:
 def positions(shell: Shell, group: str) -> dict[int, int]:
     """Where the group stands, by partition; without a command, which takes half a second."""
     with Admin(shell.bootstrap) as admin:
-        return {pair.partition: each.offset for pair, each in admin.group_offsets(group).items()}
+        return {
+            topic_partition.partition: each.offset
+            for topic_partition, each in admin.group_offsets(group).items()
+        }
 
 
 def at_ends(shell: Shell, group: str, since: dict[int, tuple[int, int]]) -> bool:

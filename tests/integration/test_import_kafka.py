@@ -144,9 +144,11 @@ def test_groups_follow_until_they_switch(user, after, monkeypatch):
 
     def commit_here(group):
         """With the metadata that it finds."""
-        ((pair, at),) = user.admin.group_offsets(user.topic + group).items()
+        ((topic_partition, at),) = user.admin.group_offsets(user.topic + group).items()
         with user.client.consumer(group=user.topic + group) as consumer:
-            consumer.commit({pair: OffsetAndMetadata(user.records()[1].offset, at.metadata)})
+            consumer.commit(
+                {topic_partition: OffsetAndMetadata(user.records()[1].offset, at.metadata)}
+            )
 
     commit_here("commits")
     for group in names:

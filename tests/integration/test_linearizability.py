@@ -55,13 +55,13 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 async def drain(cluster: LocalCluster, recording: Recording) -> None:
     """The whole log at the end."""
-    pair = TopicPartition(TOPIC, 0)
+    topic_partition = TopicPartition(TOPIC, 0)
     drained = recording.invoke("drain", "drain", 0)
     records = []
     async with Consumer(cluster.bootstrap) as consumer:
-        consumer.assign([pair], start="earliest")
-        end = (await consumer.end_offsets([pair]))[pair]
-        while await consumer.position(pair) < end:
+        consumer.assign([topic_partition], start="earliest")
+        end = (await consumer.end_offsets([topic_partition]))[topic_partition]
+        while await consumer.position(topic_partition) < end:
             for some in (await consumer.getmany(timeout_ms=500)).values():
                 records += [(record.offset, (record.value or b"").decode()) for record in some]
     recording.ok(drained, records=tuple(records), end=end)

@@ -54,11 +54,11 @@ def test_write_and_read(bootstrap: str, topic: str) -> None:
         producer.flush()
         assert told == list(range(1, 500))
         producer.send_many(topic, (b"%d" % number for number in range(500, 1_000)))
-    pair = TopicPartition(topic, 0)
+    topic_partition = TopicPartition(topic, 0)
     with Consumer(bootstrap) as consumer:
-        consumer.assign([pair])
+        consumer.assign([topic_partition])
         values = [record.value for record in islice(consumer, 10)]
-        assert consumer.position(pair) == told[8] + 1
+        assert consumer.position(topic_partition) == told[8] + 1
         record = consumer.getone()
         assert record is not None
         values.append(record.value)
@@ -69,13 +69,13 @@ def test_write_and_read(bootstrap: str, topic: str) -> None:
         values += [record.value for record in islice(consumer, 984)]
         assert values == [b"%d" % number for number in range(1_000)]
         assert consumer.getone(timeout_ms=50) is None
-        consumer.seek(pair, place.offset)
+        consumer.seek(topic_partition, place.offset)
         first = consumer.getone()
         assert first is not None
         assert (first.key, first.headers, first.timestamp_ms) == (b"k", (("h", b"v"),), 7)
         for count, record in enumerate(consumer):
             if count == 3:
-                consumer.seek(pair, place.offset)
+                consumer.seek(topic_partition, place.offset)
             if count == 4:
                 assert record.offset == place.offset, "a seek inside the loop counts at once"
                 break
@@ -125,14 +125,14 @@ def test_failures_of_records_handed_over(bootstrap: str, topic: str) -> None:
 def test_policies_for_positions(bootstrap: str, topic: str) -> None:
     """No position, below the start, above the end: each has its own answer, and is reported."""
     fill(bootstrap, topic, 1_000)
-    pair = TopicPartition(topic, 0)
+    topic_partition = TopicPartition(topic, 0)
 
     def newest_end() -> int:
         with Admin(bootstrap) as admin:
-            return admin.list_offsets([pair], "latest")[pair].offset
+            return admin.list_offsets([topic_partition], "latest")[topic_partition].offset
 
     with Admin(bootstrap) as admin:
-        start = admin.trim({pair: newest_end()})[pair]
+        start = admin.trim({topic_partition: newest_end()})[topic_partition]
         assert start > 0
     fill(bootstrap, topic, 3)
     filled = newest_end()
@@ -141,7 +141,7 @@ def test_policies_for_positions(bootstrap: str, topic: str) -> None:
     def first(offset: int, **policies: Any) -> object:
         """The value of the record that the policy leads to."""
         with Consumer(bootstrap, on_reset=resets.append, **policies) as consumer:
-            consumer.assign([pair], start=offset)
+            consumer.assign([topic_partition], start=offset)
             record = consumer.getone(timeout_ms=SILENCE_MS)
             return record if record is None else record.value
 
@@ -149,7 +149,7 @@ def test_policies_for_positions(bootstrap: str, topic: str) -> None:
         """The policy leads to where there is nothing to read."""
         told = len(resets)
         with Consumer(bootstrap, on_reset=resets.append, **policies) as consumer:
-            consumer.assign([pair], start=offset)
+            consumer.assign([topic_partition], start=offset)
             for _ in range(SILENCE_MS // 100):
                 assert consumer.getone(timeout_ms=100) is None
                 if len(resets) > told:
@@ -179,12 +179,12 @@ def test_policies_for_positions(bootstrap: str, topic: str) -> None:
     assert start <= resets[2].to_offset < filled
     with Consumer(bootstrap, no_position="error") as consumer:
         with pytest.raises(PositionUnknown):
-            consumer.assign([pair])
-        consumer.assign([pair], start="earliest")
-        assert consumer.assignment == [pair]
+            consumer.assign([topic_partition])
+        consumer.assign([topic_partition], start="earliest")
+        assert consumer.assignment == [topic_partition]
     with Consumer(bootstrap, no_position="latest") as consumer:
-        consumer.assign([pair])
-        assert end <= consumer.position(pair) <= newest_end()
+        consumer.assign([topic_partition])
+        assert end <= consumer.position(topic_partition) <= newest_end()
     with pytest.raises(ValueError, match="below_start is 'newest'; allowed are"):
         Consumer(bootstrap, below_start="newest")  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="must not be negative"):

@@ -118,13 +118,17 @@ async def read_all(addresses: Sequence[str]) -> dict[tuple[int, int], bytes]:
     async with Consumer(addresses) as consumer:
         consumer.assign(pairs, start="earliest")
         ends = await consumer.end_offsets(pairs)
-        waiting = [pair for pair in pairs if ends[pair] > 0]
+        waiting = [topic_partition for topic_partition in pairs if ends[topic_partition] > 0]
         while waiting:
             for where, records in (await consumer.getmany(timeout_ms=200)).items():
                 for record in records:
                     assert record.value is not None
                     found[where.partition, record.offset] = record.value
-            waiting = [pair for pair in waiting if await consumer.position(pair) < ends[pair]]
+            waiting = [
+                topic_partition
+                for topic_partition in waiting
+                if await consumer.position(topic_partition) < ends[topic_partition]
+            ]
     return found
 
 

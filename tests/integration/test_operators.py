@@ -165,8 +165,8 @@ class Load:
 
     async def _read(self, consumer: Consumer) -> None:
         while not self._complete or self._unread():
-            for pair, records in (await consumer.getmany(timeout_ms=200)).items():
-                self.read[pair.partition] += [
+            for topic_partition, records in (await consumer.getmany(timeout_ms=200)).items():
+                self.read[topic_partition.partition] += [
                     (record.offset, int(record.value or b"")) for record in records
                 ]
 

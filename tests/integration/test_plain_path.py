@@ -43,7 +43,12 @@ async def read_all(bootstrap: str, topic: str, partitions: int = 3) -> list[Cons
         pairs = [(topic, number) for number in range(partitions)]
         ends = await consumer.end_offsets(pairs)
         consumer.assign(pairs)
-        while any([await consumer.position(pair) < end for pair, end in ends.items()]):
+        while any(
+            [
+                await consumer.position(topic_partition) < end
+                for topic_partition, end in ends.items()
+            ]
+        ):
             for some in (await consumer.getmany(timeout_ms=1_000)).values():
                 records += some
     return sorted(records, key=lambda record: (record.partition, record.offset))

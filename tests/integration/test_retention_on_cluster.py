@@ -42,25 +42,25 @@ async def write(
         return sorted(place.offset for place in await asyncio.gather(*sent))
 
 
-async def until_first(consumer: Consumer, pair: TopicPartition, least: int) -> None:
+async def until_first(consumer: Consumer, topic_partition: TopicPartition, least: int) -> None:
     """Wait until the log begins at `least` or later."""
     async with asyncio.timeout(WAIT_S):
-        while (await consumer.beginning_offsets([pair]))[pair] < least:
+        while (await consumer.beginning_offsets([topic_partition]))[topic_partition] < least:
             await asyncio.sleep(0.05)
 
 
 async def from_the_start(
-    consumer: Consumer, pair: TopicPartition
+    consumer: Consumer, topic_partition: TopicPartition
 ) -> tuple[int, list[ConsumerRecord]]:
     """Where the log begins, and the first records there. Retention may take them away before they
     are read: then there is another beginning."""
     async with asyncio.timeout(WAIT_S):
         while True:
-            first = (await consumer.beginning_offsets([pair]))[pair]
+            first = (await consumer.beginning_offsets([topic_partition]))[topic_partition]
             consumer.assign([])
-            consumer.assign([pair], start=first)
+            consumer.assign([topic_partition], start=first)
             try:
-                return first, (await consumer.getmany(timeout_ms=WAIT_S * 1_000))[pair]
+                return first, (await consumer.getmany(timeout_ms=WAIT_S * 1_000))[topic_partition]
             except OffsetOutOfRange:
                 continue
 
@@ -102,18 +102,18 @@ def file_bytes(path: Path) -> int:
 
 async def test_size_bounds_the_disk_of_every_node(cluster: LocalCluster) -> None:
     """Whole segments go on all replicas; what is left can be read; the reader at 0 is told."""
-    pair = TopicPartition("t", 0)
+    topic_partition = TopicPartition("t", 0)
     async with Admin(cluster.bootstrap) as admin, Consumer(cluster.bootstrap) as consumer:
         config = {"segment.bytes": "65536", "retention.bytes": "200000", "retention.ms": "-1"}
         await admin.create_topic("t", partitions=1, replication_factor=3, config=config)
         stored = await write(cluster.bootstrap, "t", 2_000)
-        await until_first(consumer, pair, stored[-400])
-        consumer.assign([pair], start=0)
+        await until_first(consumer, topic_partition, stored[-400])
+        consumer.assign([topic_partition], start=0)
         with pytest.raises(OffsetOutOfRange) as caught:
             await consumer.getmany(timeout_ms=WAIT_S * 1_000)
         # A leader that was elected this moment may remember an earlier start.
         assert 0 < int(caught.value.metadata["log_start_offset"]) <= stored[-1]
-        first, records = await from_the_start(consumer, pair)
+        first, records = await from_the_start(consumer, topic_partition)
         assert first <= stored[-1]
         left = [offset for offset in stored if offset >= first]
         assert [record.offset for record in records] == left[: len(records)]
@@ -127,18 +127,18 @@ async def test_size_bounds_the_disk_of_every_node(cluster: LocalCluster) -> None
 @pytest.mark.parametrize("future", [False, True])
 async def test_age_empties_a_quiet_topic(cluster: LocalCluster, *, future: bool) -> None:
     """The last segment is closed and goes too; timestamps in the far future keep nothing."""
-    pair = TopicPartition("t", 0)
+    topic_partition = TopicPartition("t", 0)
     stamp = FAR_FUTURE_MS if future else int(time.time() * 1_000) - 3_600_000
     config = {"segment.bytes": "65536", "retention.ms": "1000", "segment.ms": "1000"}
     async with Admin(cluster.bootstrap) as admin, Consumer(cluster.bootstrap) as consumer:
         await admin.create_topic("t", partitions=1, replication_factor=3, config=config)
         stored = await write(cluster.bootstrap, "t", 300, stamp)
-        await until_first(consumer, pair, stored[-1] + 1)
+        await until_first(consumer, topic_partition, stored[-1] + 1)
         # Nothing of it is left: the first that a reader meets is new. That goes soon, too, perhaps
         # before it was read, so it is written again and again.
         writing = asyncio.ensure_future(write_on(cluster.bootstrap, "t"))
         try:
-            _, records = await from_the_start(consumer, pair)
+            _, records = await from_the_start(consumer, topic_partition)
         finally:
             writing.cancel()
             await asyncio.wait([writing])
@@ -157,21 +157,21 @@ async def write_on(bootstrap: str, topic: str) -> None:
 async def test_a_trim_frees_the_disk_of_every_node(cluster: LocalCluster) -> None:
     """What lies below goes from all three disks, the records above stay, the sizes that nodes tell
     are those of their files, and a trim above the end changes nothing."""
-    pair = TopicPartition("t", 0)
+    topic_partition = TopicPartition("t", 0)
     async with Admin(cluster.bootstrap) as admin, Consumer(cluster.bootstrap) as consumer:
         await admin.create_topic("t", partitions=1, replication_factor=3)
         stored = await write(cluster.bootstrap, "t", 1_000)
-        end = (await consumer.end_offsets([pair]))[pair]
+        end = (await consumer.end_offsets([topic_partition]))[topic_partition]
         with pytest.raises(OffsetOutOfRange) as caught:
-            await admin.trim({pair: end + 1_000})
+            await admin.trim({topic_partition: end + 1_000})
         assert end <= int(caught.value.metadata["high_watermark"]) < end + 1_000
         with pytest.raises(ValueError, match="partitions 0 to 0"):
             await admin.trim({("t", 1): 0})
-        started = (await admin.trim({pair: 500}))[pair]
+        started = (await admin.trim({topic_partition: 500}))[topic_partition]
         assert 490 < started <= 500, "the batch that holds the offset is kept whole"
-        assert (await admin.trim({pair: 3}))[pair] == started
-        consumer.assign([pair], start="earliest")
-        records = (await consumer.getmany(timeout_ms=WAIT_S * 1_000))[pair]
+        assert (await admin.trim({topic_partition: 3}))[topic_partition] == started
+        consumer.assign([topic_partition], start="earliest")
+        records = (await consumer.getmany(timeout_ms=WAIT_S * 1_000))[topic_partition]
         assert records[0].offset == min(offset for offset in stored if offset >= started)
         await replicas_that(admin, "t", lambda replica: replica.size_bytes > 100_000)
         async with asyncio.timeout(WAIT_S):  # There may be no leader for a moment.
@@ -179,8 +179,8 @@ async def test_a_trim_frees_the_disk_of_every_node(cluster: LocalCluster) -> Non
             while sorted(roles) != ["follower", "follower", "leader"]:
                 await asyncio.sleep(0.1)
                 roles = [replica.role for replica in await admin.describe_replicas("t")]
-        now = (await consumer.end_offsets([pair]))[pair]
-        assert (await admin.trim({pair: now}))[pair] == now
+        now = (await consumer.end_offsets([topic_partition]))[topic_partition]
+        assert (await admin.trim({topic_partition: now}))[topic_partition] == now
         await replicas_that(
             admin,
             "t",
@@ -190,7 +190,7 @@ async def test_a_trim_frees_the_disk_of_every_node(cluster: LocalCluster) -> Non
             while any(size > 50_000 for size in segment_bytes(cluster)):
                 await asyncio.sleep(0.1)
         await write(cluster.bootstrap, "t", 1)
-        _, records = await from_the_start(consumer, pair)
+        _, records = await from_the_start(consumer, topic_partition)
         assert [record.value for record in records] == [VALUE]
 
 

@@ -267,10 +267,15 @@ async def consume(flags: Flags) -> None:
         else:
             pairs = [(topic, number) for number in await consumer.partitions_for(topic)]
         begun, read = time.perf_counter(), 0
-        ends = {(topic, pair[1]): end for pair, end in (await consumer.end_offsets(pairs)).items()}
+        ends = {
+            (topic, topic_partition[1]): end
+            for topic_partition, end in (await consumer.end_offsets(pairs)).items()
+        }
         consumer.assign(pairs, start=int(flags["offset"]) if "offset" in flags else "earliest")
         if "time_ms" in flags:
-            await consumer.seek_to_time({pair: int(flags["time_ms"]) for pair in pairs})
+            await consumer.seek_to_time(
+                {topic_partition: int(flags["time_ms"]) for topic_partition in pairs}
+            )
         async for records in read_to(consumer, ends, count):
             read += len(records)
             if flags.get("print", "1") == "1":
@@ -288,7 +293,7 @@ async def group(flags: Flags) -> None:
     closing = asyncio.get_running_loop().run_in_executor(None, sys.stdin.read)
 
     def assigned(pairs: list[TopicPartition]) -> None:
-        owned.update(pair.partition for pair in pairs)
+        owned.update(topic_partition.partition for topic_partition in pairs)
         say(assigned=sorted(owned), epoch=consumer.membership.epoch)
 
     async def revoked(pairs: list[TopicPartition]) -> None:
@@ -296,15 +301,19 @@ async def group(flags: Flags) -> None:
         lost(pairs)
 
     def lost(pairs: list[TopicPartition]) -> None:
-        owned.difference_update(pair.partition for pair in pairs)
-        say(revoked=sorted(pair.partition for pair in pairs))
+        owned.difference_update(topic_partition.partition for topic_partition in pairs)
+        say(revoked=sorted(topic_partition.partition for topic_partition in pairs))
         say(assigned=sorted(owned), epoch=consumer.membership.epoch)
 
     def told(
         error: ClientError | None, offsets: Mapping[TopicPartition, OffsetAndMetadata]
     ) -> None:
         if error is None and offsets:
-            say(committed={pair.partition: at.offset for pair, at in offsets.items()})
+            say(
+                committed={
+                    topic_partition.partition: at.offset for topic_partition, at in offsets.items()
+                }
+            )
 
     async with Consumer(
         flags["bootstrap"],

@@ -196,13 +196,13 @@ class Contention:
             self.recorder.ok(asked, end=told.offset)
 
     async def _drain(self, environment: Environment) -> None:
-        pair = (TOPIC, 0)
+        topic_partition = (TOPIC, 0)
         invoked = self.recorder.invoke("drain", "drain", 0)
         got: list[tuple[int, str]] = []
         async with Consumer(self._bootstrap, environment=environment) as consumer:
-            consumer.assign([pair], start="earliest")
-            (end,) = (await consumer.end_offsets([pair])).values()
-            while await consumer.position(pair) < end:
+            consumer.assign([topic_partition], start="earliest")
+            (end,) = (await consumer.end_offsets([topic_partition])).values()
+            while await consumer.position(topic_partition) < end:
                 for records in (await consumer.getmany(timeout_ms=POLL_MS)).values():
                     got.extend((r.offset, (r.value or b"").decode()) for r in records)
         self.recorder.ok(invoked, records=tuple(got), end=end)

@@ -139,8 +139,8 @@ class LibraryMember:
             polled = await consumer.getmany(
                 max_records=rng.choice([1, 10, 1_000]), timeout_ms=POLL_MS
             )
-            for pair, records in polled.items():
-                self._handed(pair.partition, records)
+            for topic_partition, records in polled.items():
+                self._handed(topic_partition.partition, records)
         elif self._way == "one":
             record = await consumer.getone(timeout_ms=POLL_MS)
             if record is not None:

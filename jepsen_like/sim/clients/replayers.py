@@ -58,38 +58,49 @@ class Replayers:
 
     async def _replay_by_library(self) -> None:
         for count in itertools.count():
-            pair = TopicPartition(TOPIC, self._rng.randrange(self._options.partitions))
+            topic_partition = TopicPartition(TOPIC, self._rng.randrange(self._options.partitions))
             offset: int | None = 0
             while offset is not None:
                 await asyncio.sleep(self._rng.random())
                 if not self.working:
                     return
                 try:
-                    offset = await self._read_in_a_rack(f"replayer {count}", pair, offset)
+                    offset = await self._read_in_a_rack(
+                        f"replayer {count}", topic_partition, offset
+                    )
                 except ClientError as error:
                     if is_defect(error):
                         self._workload.defects.append(f"the replayer was told: {error}")
                     break
 
-    async def _read_in_a_rack(self, replay: str, pair: TopicPartition, offset: int) -> int | None:
+    async def _read_in_a_rack(
+        self, replay: str, topic_partition: TopicPartition, offset: int
+    ) -> int | None:
         """Read with a new consumer. Return the offset at which to continue, or None at the end."""
-        rng, scheduler, reads = self._rng, self._scheduler, self._replicas.evidence[pair[1]].reads
+        rng, scheduler, reads = (
+            self._rng,
+            self._scheduler,
+            self._replicas.evidence[topic_partition[1]].reads,
+        )
         # The consumer reads ahead, so each of its records may be as old as the consumer.
-        began_s, is_current = scheduler.now, not self._replicas.has_deposed_leader(pair.partition)
+        began_s, is_current = (
+            scheduler.now,
+            not self._replicas.has_deposed_leader(topic_partition.partition),
+        )
         async with Consumer(
             self._workload.addresses,
             below_start="earliest",
             rack=f"rack{rng.randint(1, self._options.nodes)}",
             environment=self._library.environment,
         ) as consumer:
-            consumer.assign([pair], start=offset)
+            consumer.assign([topic_partition], start=offset)
             while self.working:
                 polled = await consumer.getmany(max_records=60, timeout_ms=2 * POLL_MS)
                 got = tuple(
                     stored(each.offset, each.key, each.value, each.timestamp_ms, each.headers)
-                    for each in polled.get(pair, ())
+                    for each in polled.get(topic_partition, ())
                 )
-                first, offset = offset, await consumer.position(pair)
+                first, offset = offset, await consumer.position(topic_partition)
                 read = Read(replay, began_s, scheduler.now, first, offset, got, is_current)
                 reads.append(read._replace(is_whole=False))
                 self._counts["records replayed"] += len(got)

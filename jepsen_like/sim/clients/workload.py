@@ -330,10 +330,10 @@ class Workload:
                     self.trace.add(client.name, f"poll failed: {error}")
                     await asyncio.sleep(0.1)
                     continue
-                for pair, records in polled.items():
+                for topic_partition, records in polled.items():
                     got = tuple((record.offset, name_of(record.value)) for record in records)
-                    self._polled(client.name, pair.partition, got)
-                    positions[pair.partition] = got[-1][0] + 1
+                    self._polled(client.name, topic_partition.partition, got)
+                    positions[topic_partition.partition] = got[-1][0] + 1
                 if rng.random() < 0.05:
                     number = rng.randrange(self.options.partitions)
                     offset = rng.randint(0, positions[number])
@@ -366,7 +366,7 @@ class Workload:
         ) as consumer:
             consumer.assign(pairs, start="earliest")
             ends = await consumer.end_offsets(pairs)
-            waiting = [pair for pair in pairs if ends[pair] > 0]
+            waiting = [topic_partition for topic_partition in pairs if ends[topic_partition] > 0]
             while waiting:
                 polled = await consumer.getmany(max_records=10_000, timeout_ms=POLL_MS)
                 for where, records in polled.items():
@@ -375,11 +375,13 @@ class Workload:
             starts = await consumer.beginning_offsets(pairs)
         if any(starts.values()) and not self.options.retention_bytes:
             self.defects.append(f"records were deleted that are seconds old: {starts}")
-        for operation, pair in zip(invoked, pairs, strict=True):
-            if (end := self._reset_from[pair.partition]) > starts[pair]:
-                self.defects.append(f"offset {end - 1} of {pair} is kept, and was out of range")
+        for operation, topic_partition in zip(invoked, pairs, strict=True):
+            if (end := self._reset_from[topic_partition.partition]) > starts[topic_partition]:
+                self.defects.append(
+                    f"offset {end - 1} of {topic_partition} is kept, and was out of range"
+                )
             drained = tuple(got[operation.partition])
-            self.recorder.ok(operation, offset=starts[pair], records=drained)
+            self.recorder.ok(operation, offset=starts[topic_partition], records=drained)
 
     def _look_at(self, who: str, error: ClientError) -> None:
         """Record the error as a defect if no fault explains it."""

@@ -268,14 +268,16 @@ def _interruptions() -> Iterator[Callable[[], bool]]:
     """Yield a function that returns whether an interrupt arrived. Use it in the main thread only."""
     interrupted: list[int] = []
     before = {
-        number: signal.signal(number, lambda signalled, _: interrupted.append(signalled))
-        for number in INTERRUPTIONS
+        signal_number: signal.signal(
+            signal_number, lambda signalled, _: interrupted.append(signalled)
+        )
+        for signal_number in INTERRUPTIONS
     }
     try:
         yield lambda: bool(interrupted)
     finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+        for signal_number, handler in before.items():
+            signal.signal(signal_number, handler)
 
 
 def _result_line(start: int, totals: Totals) -> str:
@@ -304,8 +306,8 @@ def begin_worker() -> None:
     The worker ignores interrupts, which may reach all of a run's processes, so that its current
     seed finishes. It is killed when its parent ends, for whatever reason.
     """
-    for number in INTERRUPTIONS:
-        signal.signal(number, signal.SIG_IGN)
+    for signal_number in INTERRUPTIONS:
+        signal.signal(signal_number, signal.SIG_IGN)
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     simulate(0, replace(draw_options(0), load_ms=0.0))
 

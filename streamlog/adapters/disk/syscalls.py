@@ -171,7 +171,7 @@ if sys.platform == "linux":
         """
 
         def __init__(self) -> None:
-            self._scratch = bytearray(SCRATCH_BYTES)
+            self._scratch_buffer = bytearray(SCRATCH_BYTES)
             # A Python that was built against old headers, as conda-forge's is, lacks these flags.
             self._supports_nowait = hasattr(os, "RWF_NOWAIT")
             self._supports_dsync = hasattr(os, "RWF_DSYNC")
@@ -209,7 +209,7 @@ if sys.platform == "linux":
             if not self._supports_nowait:
                 return None
             # Reusing the buffer avoids zeroing a new one. Only the bytes read are copied out.
-            scratch = self._scratch if length <= SCRATCH_BYTES else bytearray(length)
+            scratch = self._scratch_buffer if length <= SCRATCH_BYTES else bytearray(length)
             with memoryview(scratch) as scratch_view, scratch_view[:length] as view:
                 try:
                     read_bytes = os.preadv(descriptor, [view], offset, os.RWF_NOWAIT)

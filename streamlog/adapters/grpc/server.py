@@ -261,17 +261,19 @@ def _build_service_handler(
 
     methods: dict[str, Any] = {}
     for name in (*service.unary, *service.streams):
-        call_of = partial(_call_from_context, f"/{service.name}/{name}", listener, mutual)
+        build_incoming_call = partial(
+            _call_from_context, f"/{service.name}/{name}", listener, mutual
+        )
         if name in service.streams:
-            stream = _wrap_stream_handler(call_of, admitted(service.streams[name]))
+            stream = _wrap_stream_handler(build_incoming_call, admitted(service.streams[name]))
             methods[name] = grpc.stream_stream_rpc_method_handler(stream)
         elif limits is not None:
             stream = _wrap_stream_handler(
-                call_of, admitted(partial(run_unary_on_stream, service.unary[name]))
+                build_incoming_call, admitted(partial(run_unary_on_stream, service.unary[name]))
             )
             methods[name] = grpc.stream_unary_rpc_method_handler(stream)
         else:
-            unary = _wrap_unary_handler(call_of, service.unary[name])
+            unary = _wrap_unary_handler(build_incoming_call, service.unary[name])
             methods[name] = grpc.unary_unary_rpc_method_handler(unary)
     return grpc.method_handlers_generic_handler(service.name, methods)
 
@@ -305,10 +307,10 @@ async def run_unary_on_stream(handler: UnaryHandler, stream: ServerStream) -> by
 
 
 def _wrap_unary_handler(
-    call_of: Callable[[_Context], IncomingCall], handler: UnaryHandler
+    build_incoming_call: Callable[[_Context], IncomingCall], handler: UnaryHandler
 ) -> Callable[[bytes, _Context], Awaitable[bytes]]:
     async def call(request: bytes, context: _Context) -> bytes:
-        incoming_call = call_of(context)
+        incoming_call = build_incoming_call(context)
         try:
             return await handler(incoming_call, request)
         except CallFailed as failure:
@@ -321,10 +323,10 @@ def _wrap_unary_handler(
 
 
 def _wrap_stream_handler(
-    call_of: Callable[[_Context], IncomingCall], handler: _Handler
+    build_incoming_call: Callable[[_Context], IncomingCall], handler: _Handler
 ) -> Callable[[Any, _Context], Awaitable[bytes | None]]:
     async def call(_requests: object, context: _Context) -> bytes | None:
-        stream = _ServerStream(call_of(context), context)
+        stream = _ServerStream(build_incoming_call(context), context)
         try:
             return await handler(stream)
         except CallFailed as failure:

@@ -262,13 +262,13 @@ def note_deleted_records(reset: PositionReset) -> None:
     )
 
 
-def note_assignment_change(what: str, pairs: list[TopicPartition]) -> None:
+def note_assignment_change(what: str, partitions: list[TopicPartition]) -> None:
     """Tell a terminal's user which partitions this consumer gained or lost in a rebalance.
 
     This explains why the output pauses.
     """
-    if pairs and sys.stderr.isatty():
-        print_note(f"this member {what} {format_partition_list(sorted(pairs))}")
+    if partitions and sys.stderr.isatty():
+        print_note(f"this member {what} {format_partition_list(sorted(partitions))}")
 
 
 COMMAND = CliCommand(

@@ -173,7 +173,7 @@ def _dump_plain_json(value: object) -> str:
 
 def _to_text(value: object) -> str:
     json_value = _to_json_value(value)
-    return json_value if isinstance(json_value, str) else _dumps(json_value)
+    return json_value if isinstance(json_value, str) else _to_compact_json(json_value)
 
 
 def _to_json_value(value: object) -> object:
@@ -192,4 +192,4 @@ def _to_json_value(value: object) -> object:
             return str(value)
 
 
-_dumps: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_to_compact_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode

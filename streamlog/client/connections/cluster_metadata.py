@@ -317,14 +317,14 @@ class ClusterMetadata:
         return await look_up()
 
     async def partition_ids(
-        self, pairs: Iterable[TopicPartition]
+        self, partitions: Iterable[TopicPartition]
     ) -> dict[TopicPartition, PartitionId]:
         """Resolve partitions to (topic id, number) pairs.
 
         Raises ValueError for a partition that does not exist, and whatever `topic` raises.
         """
         ids: dict[TopicPartition, PartitionId] = {}
-        for topic_partition in pairs:
+        for topic_partition in partitions:
             topic = await self.topic(
                 topic_partition.topic, partitions=topic_partition.partition + 1
             )

@@ -64,7 +64,7 @@ class _Secret:
         environment: Environment,
     ) -> None:
         self._file_argument_name = f"{name}_file"
-        self._validate = checked
+        self._validate_secret = checked
         self._run_in_thread = environment.offload
         self._read_file = read_password if name == "password" else read_token
         file = getattr(security, self._file_argument_name)
@@ -73,7 +73,9 @@ class _Secret:
 
     def _read(self) -> str:
         assert self._path is not None
-        return self._validate(self.origin, self._read_file(self._file_argument_name, self._path))
+        return self._validate_secret(
+            self.origin, self._read_file(self._file_argument_name, self._path)
+        )
 
     @property
     def origin(self) -> str:

@@ -75,7 +75,7 @@ class ForkGuard:
     def _reset(self) -> None:
         self._lock = threading.Lock()
         self._channels: WeakSet[SuspendableChannel] = WeakSet()
-        self._suspended: list[SuspendableChannel] = []
+        self._suspended_channels: list[SuspendableChannel] = []
         self._is_forking = self._was_grpc_running = False
 
     def add(self, channel: SuspendableChannel) -> None:
@@ -84,7 +84,7 @@ class ForkGuard:
             self._channels.add(channel)
             if self._is_forking:
                 channel.hold()
-                self._suspended.append(channel)
+                self._suspended_channels.append(channel)
 
     def check(self) -> None:
         """Raise WrongUse if gRPC cannot work in this process."""
@@ -102,11 +102,13 @@ class ForkGuard:
         with self._lock:
             self._is_forking = True
             channels = list(self._channels)
-        self._suspended += [channel for channel in channels if _runs_in_other_thread(channel.loop)]
+        self._suspended_channels += [
+            channel for channel in channels if _runs_in_other_thread(channel.loop)
+        ]
         wait(
             [
                 asyncio.run_coroutine_threadsafe(channel.suspend(SUSPEND_TIMEOUT_S), channel.loop)
-                for channel in self._suspended
+                for channel in self._suspended_channels
             ],
             2 * SUSPEND_TIMEOUT_S,
         )
@@ -118,8 +120,8 @@ class ForkGuard:
         """Let the suspended channels reconnect."""
         with self._lock:
             self._is_forking = False
-            suspended_channels = self._suspended
-            self._suspended = []
+            suspended_channels = self._suspended_channels
+            self._suspended_channels = []
         for channel in suspended_channels:
             with suppress(RuntimeError):  # its loop was closed meanwhile
                 channel.loop.call_soon_threadsafe(channel.resume)

@@ -131,24 +131,26 @@ class Fetcher:
         """Whether no partition is fetched or paused."""
         return not self._states
 
-    def state_of(self, pair: TopicPartition) -> PartitionFetchState | None:
+    def state_of(self, topic_partition: TopicPartition) -> PartitionFetchState | None:
         """Return the fetch state of a partition, or None if it has none."""
-        return self._states.get(pair)
+        return self._states.get(topic_partition)
 
     def add(
-        self, pair: TopicPartition, topic_id: int, offset: int, *, paused: bool = False
+        self, topic_partition: TopicPartition, topic_id: int, offset: int, *, paused: bool = False
     ) -> PartitionFetchState:
         """Start fetching a partition at an offset. With `paused`, wait for `resume` first."""
         backoff = Backoff(REROUTE_MS_FIRST, REROUTE_MS_MAX, self._metadata.environment.random)
-        state = PartitionFetchState(pair.topic, topic_id, pair.partition, backoff)
+        state = PartitionFetchState(
+            topic_partition.topic, topic_id, topic_partition.partition, backoff
+        )
         state.paused = paused
-        self._states[pair] = state
+        self._states[topic_partition] = state
         self.seek(state, offset)
         return state
 
-    def remove(self, pair: TopicPartition) -> None:
+    def remove(self, topic_partition: TopicPartition) -> None:
         """Stop fetching a partition, and forget its responses and its position."""
-        self.detach(self._states.pop(pair))
+        self.detach(self._states.pop(topic_partition))
 
     def seek(self, state: PartitionFetchState, offset: int) -> None:
         """Continue a partition from another offset."""
@@ -221,9 +223,9 @@ class Fetcher:
         self.detach(state)
         self.report_error(error)
 
-    def is_topic_deleted(self, pair: TopicPartition) -> bool:
+    def is_topic_deleted(self, topic_partition: TopicPartition) -> bool:
         """Return whether the partition's topic was deleted since it was assigned."""
-        return self._states.get(pair) in self._deleted_partitions
+        return self._states.get(topic_partition) in self._deleted_partitions
 
     def _topic_deleted_error(self, state: PartitionFetchState, error: TopicUnknown) -> TopicUnknown:
         """Build the error for a deleted topic with its name, because the node's error has only its id."""

@@ -28,14 +28,14 @@ class BlockedReadLogger:
         self._positions: dict[TopicPartition, int] = {}
         self._check_at_ms: float | None = None
 
-    async def warn_if_blocked(self, pairs: Iterable[TopicPartition]) -> None:
+    async def warn_if_blocked(self, partitions: Iterable[TopicPartition]) -> None:
         """Log a warning if an open transaction keeps these partitions from their end offsets.
 
         Call this after every poll. The leaders are asked only when no position has moved for a while.
         """
         states = (
             (topic_partition, self._start_resolver.fetcher.state_of(topic_partition))
-            for topic_partition in pairs
+            for topic_partition in partitions
         )
         positions = {
             topic_partition: state.fetch_offset

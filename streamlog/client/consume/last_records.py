@@ -46,10 +46,10 @@ class BoundedReading:
         return not self._unreached_end_offsets
 
     def records_before_end(
-        self, pair: TopicPartition, records: list[ConsumerRecord]
+        self, topic_partition: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
         """Return the records that are before their partition's end."""
-        end = self._end_offsets[pair]
+        end = self._end_offsets[topic_partition]
         return [record for record in records if record.offset < end]
 
 

@@ -116,7 +116,7 @@ class StartOffsetResolver:
             )
         return self._policies.no_position
 
-    def assign(self, pairs: Sequence[TopicPartition], start: StartPosition | None) -> None:
+    def assign(self, partitions: Sequence[TopicPartition], start: StartPosition | None) -> None:
         """Replace the consumer's partitions. New ones begin at `start`. Raises PositionUnknown."""
         allowed_starts = (
             "earliest",
@@ -134,7 +134,7 @@ class StartOffsetResolver:
                 f"start is {start!r}; allowed are {', '.join(map(repr, allowed_starts))}, an offset, a"
                 " timedelta and a datetime"
             )
-        assigned_partitions = dict.fromkeys(pairs)
+        assigned_partitions = dict.fromkeys(partitions)
         for topic_partition in self.assignment:
             self.fetcher.clear_access_error(topic_partition.topic)
         for topic_partition in self.fetcher.partitions:
@@ -145,7 +145,7 @@ class StartOffsetResolver:
         fetched_partitions = dict.fromkeys(self.fetcher.partitions)
         self._unresolved_starts = {
             topic_partition: start
-            for topic_partition in pairs
+            for topic_partition in partitions
             if topic_partition not in fetched_partitions
         }
         self._out_of_range_positions.clear()
@@ -158,13 +158,13 @@ class StartOffsetResolver:
 
     # Changes by the consumer group.
 
-    def add_paused_partition(self, pair: TopicPartition, start: GroupStart) -> None:
+    def add_paused_partition(self, topic_partition: TopicPartition, start: GroupStart) -> None:
         """Add a partition that the consumer group has assigned, but do not read it before `release`.
 
         `start` is where the consumer group says that reading begins.
         """
-        self._unresolved_starts[pair] = self._to_start_position(start)
-        self._paused_by_group[pair] = None
+        self._unresolved_starts[topic_partition] = self._to_start_position(start)
+        self._paused_by_group[topic_partition] = None
 
     def _to_start_position(self, start: GroupStart) -> StartPosition:
         """Convert the start that a consumer group has for a partition to a `StartPosition`.
@@ -177,35 +177,37 @@ class StartOffsetResolver:
             return "committed"
         return start
 
-    def hold(self, pair: TopicPartition) -> None:
+    def hold(self, topic_partition: TopicPartition) -> None:
         """Pause a partition on behalf of the consumer group, until `release` or `remove`.
 
         The application's own `resume` does not end this pause.
         """
-        self._paused_by_group[pair] = None
-        state = self.fetcher.state_of(pair)
+        self._paused_by_group[topic_partition] = None
+        state = self.fetcher.state_of(topic_partition)
         if state is not None:
             self.fetcher.pause(state)
 
-    def release(self, pair: TopicPartition) -> None:
+    def release(self, topic_partition: TopicPartition) -> None:
         """End the consumer group's pause of a partition, so that it can be read.
 
         Raises PositionUnknown if the partition has no start position. It then waits for a `seek`.
         """
-        self._paused_by_group.pop(pair, None)
+        self._paused_by_group.pop(topic_partition, None)
         self.start_lookup_needed.set()
-        if self._unresolved_starts.get(pair) == "committed":
+        if self._unresolved_starts.get(topic_partition) == "committed":
             try:
-                self._unresolved_starts[pair] = self.default_start()
+                self._unresolved_starts[topic_partition] = self.default_start()
             except PositionUnknown as error:
-                error.message = f"{pair.topic}/{pair.partition}: {error.message}"
+                error.message = (
+                    f"{topic_partition.topic}/{topic_partition.partition}: {error.message}"
+                )
                 error.args = (error.message,)
                 raise
-        state = self.fetcher.state_of(pair)
-        if state is not None and pair not in self._paused:
+        state = self.fetcher.state_of(topic_partition)
+        if state is not None and topic_partition not in self._paused:
             self.fetcher.resume(state)
 
-    def remove(self, pair: TopicPartition) -> None:
+    def remove(self, topic_partition: TopicPartition) -> None:
         """Remove a partition from the assignment."""
         for partition_map in (
             self._unresolved_starts,
@@ -213,11 +215,11 @@ class StartOffsetResolver:
             self._paused,
             self._paused_by_group,
         ):
-            partition_map.pop(pair, None)
+            partition_map.pop(topic_partition, None)
         if self.on_partition_removed is not None:
-            self.on_partition_removed(pair)
-        if self.fetcher.state_of(pair) is not None:
-            self.fetcher.remove(pair)
+            self.on_partition_removed(topic_partition)
+        if self.fetcher.state_of(topic_partition) is not None:
+            self.fetcher.remove(topic_partition)
 
     @property
     def unresolved_partitions(self) -> list[TopicPartition]:
@@ -234,40 +236,40 @@ class StartOffsetResolver:
 
     # Changes by the application.
 
-    def pause(self, pair: TopicPartition) -> None:
+    def pause(self, topic_partition: TopicPartition) -> None:
         """Pause a partition. Raises ValueError if it is not assigned."""
-        self._check_assigned(pair)
-        self._paused[pair] = None
-        state = self.fetcher.state_of(pair)
+        self._check_assigned(topic_partition)
+        self._paused[topic_partition] = None
+        state = self.fetcher.state_of(topic_partition)
         if state is not None:
             self.fetcher.pause(state)
 
-    def resume(self, pair: TopicPartition) -> None:
+    def resume(self, topic_partition: TopicPartition) -> None:
         """Resume a partition. Raises ValueError if it is not assigned."""
-        self._check_assigned(pair)
-        self._paused.pop(pair, None)
-        state = self.fetcher.state_of(pair)
-        if state is not None and pair not in self._paused_by_group:
+        self._check_assigned(topic_partition)
+        self._paused.pop(topic_partition, None)
+        state = self.fetcher.state_of(topic_partition)
+        if state is not None and topic_partition not in self._paused_by_group:
             self.fetcher.resume(state)
 
     def _check_assigned(self, topic_partition: TopicPartition) -> None:
         if topic_partition not in self._unresolved_starts:
             self.state_of(topic_partition)
 
-    def seek(self, pair: TopicPartition, offset: int) -> None:
+    def seek(self, topic_partition: TopicPartition, offset: int) -> None:
         """Move a partition to an offset. Raises ValueError if it is not assigned."""
-        if pair in self._unresolved_starts:
-            self._unresolved_starts[pair] = offset
-            self._out_of_range_positions.pop(pair, None)
+        if topic_partition in self._unresolved_starts:
+            self._unresolved_starts[topic_partition] = offset
+            self._out_of_range_positions.pop(topic_partition, None)
             self.fetcher.wake()
         else:
-            self.fetcher.seek(self.state_of(pair), offset)
+            self.fetcher.seek(self.state_of(topic_partition), offset)
 
-    def state_of(self, pair: TopicPartition) -> PartitionFetchState:
+    def state_of(self, topic_partition: TopicPartition) -> PartitionFetchState:
         """Return a partition's fetch state. Raises ValueError if it has none."""
-        state = self.fetcher.state_of(pair)
+        state = self.fetcher.state_of(topic_partition)
         if state is None:
-            raise ValueError(f"{pair.topic}/{pair.partition} is not assigned")
+            raise ValueError(f"{topic_partition.topic}/{topic_partition.partition} is not assigned")
         return state
 
     async def resolve_permitted_starts(self) -> None:
@@ -401,13 +403,13 @@ class StartOffsetResolver:
         return start  # a policy
 
     async def offsets(
-        self, pairs: Sequence[TopicPartition], position: OffsetTarget
+        self, partitions: Sequence[TopicPartition], position: OffsetTarget
     ) -> dict[TopicPartition, OffsetAtTime]:
         """Look up the earliest offset, the latest offset or the offset at a time in each partition.
 
         Raises TopicUnknown, ValueError or ConnectionLost.
         """
-        ids = await self._metadata.partition_ids(pairs)
+        ids = await self._metadata.partition_ids(partitions)
         lookup_results = await self._offset_lookup.find_offsets(list(ids.values()), position)
         return dict(zip(ids, lookup_results, strict=True))
 

@@ -46,11 +46,11 @@ class DeliveryGate(Protocol):
         """Return whether the consumer may return records to the application now."""
         ...
 
-    def on_records_returned(self, pair: TopicPartition) -> None:
+    def on_records_returned(self, topic_partition: TopicPartition) -> None:
         """Note that the application has received records of this partition, or an iterator over them."""
         ...
 
-    def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
+    def on_iteration_ended(self, topic_partition: TopicPartition, in_hand_from: int) -> None:
         """Note that the application stopped iterating over a batch at the offset `in_hand_from`."""
         ...
 
@@ -85,7 +85,7 @@ class RecordSource:
             self._schema_prefetcher = schema_wait.SchemaPrefetcher(of_key, of_value, fetcher.wake)
         self._leftover_batch: ConsumerBatch | None = None
         """The records of a decoded batch that were not taken yet. They are not deserialized."""
-        self._iteration: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
+        self._batch_and_iterator: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
         """The batch that is being iterated over, before deserialization, and its iterator."""
 
     async def close(self) -> None:
@@ -109,7 +109,7 @@ class RecordSource:
         if raw_batch is None or batch is None:
             return None
         iterator = iter(batch.records)
-        self._iteration = (
+        self._batch_and_iterator = (
             raw_batch._replace(records=raw_batch.records[: len(batch.records)]),
             iterator,
         )
@@ -127,16 +127,16 @@ class RecordSource:
 
     def next_in_iteration(self) -> ConsumerRecord | None:
         """Return the next record of the current iteration, or None."""
-        return None if self._iteration is None else next(self._iteration[1], None)
+        return None if self._batch_and_iterator is None else next(self._batch_and_iterator[1], None)
 
     def end_iteration(self) -> None:
         """End the current iteration, and keep its remaining records for the next read.
 
         Call this before a position is read or moved.
         """
-        if self._iteration is None:
+        if self._batch_and_iterator is None:
             return
-        (batch, iterator), self._iteration = self._iteration, None
+        (batch, iterator), self._batch_and_iterator = self._batch_and_iterator, None
         remaining_count = length_hint(iterator)
         if remaining_count:
             deque(iterator, maxlen=0)
@@ -149,39 +149,42 @@ class RecordSource:
 
     # The state of the current iteration.
 
-    def position_of(self, pair: TopicPartition) -> int | None:
+    def position_of(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset of a partition's next record, or None if the partition is not fetched."""
-        state = self._fetcher.state_of(pair)
+        state = self._fetcher.state_of(topic_partition)
         if state is None:
             return None
-        if self._iteration is not None:
-            batch, iterator = self._iteration
+        if self._batch_and_iterator is not None:
+            batch, iterator = self._batch_and_iterator
             remaining_count = length_hint(iterator)
-            if remaining_count and pair == (batch.topic, batch.partition):
+            if remaining_count and topic_partition == (batch.topic, batch.partition):
                 return batch.records[-remaining_count].offset
         return state.position
 
-    def last_iterated_offset(self, pair: TopicPartition) -> int | None:
+    def last_iterated_offset(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset of the last record that the application took from the current iterator.
 
         Return None if it has taken none, or if the iterator is over another partition.
         """
-        if self._iteration is None:
+        if self._batch_and_iterator is None:
             return None
-        batch, iterator = self._iteration
+        batch, iterator = self._batch_and_iterator
         remaining_count = length_hint(iterator)
-        if remaining_count == len(batch.records) or pair != (batch.topic, batch.partition):
+        if remaining_count == len(batch.records) or topic_partition != (
+            batch.topic,
+            batch.partition,
+        ):
             return None
         return batch.records[-remaining_count - 1].offset
 
     @property
     def left_to_iterate(self) -> int:
         """The number of records that remain in the current iteration."""
-        return 0 if self._iteration is None else length_hint(self._iteration[1])
+        return 0 if self._batch_and_iterator is None else length_hint(self._batch_and_iterator[1])
 
-    def drop_unreturned_records(self, pair: TopicPartition) -> None:
+    def drop_unreturned_records(self, topic_partition: TopicPartition) -> None:
         """Discard this partition's records that were decoded but not yet returned to the application."""
-        if self._leftover_batch is not None and pair == (
+        if self._leftover_batch is not None and topic_partition == (
             self._leftover_batch.topic,
             self._leftover_batch.partition,
         ):

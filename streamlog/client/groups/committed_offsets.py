@@ -21,22 +21,24 @@ class CommittedOffsetsClient:
         self._calls = calls
         self._metadata = metadata
 
-    async def of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, OffsetAndMetadata]:
+    async def of(
+        self, partitions: Sequence[TopicPartition]
+    ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Fetch the consumer group's committed offsets, leaving out the partitions that have none.
 
         Raises ClientError or ValueError.
         """
-        return (await self._fetch_pages(pairs))[0]
+        return (await self._fetch_pages(partitions))[0]
 
     async def fetch_start_positions(
-        self, pairs: Sequence[TopicPartition]
+        self, partitions: Sequence[TopicPartition]
     ) -> dict[TopicPartition, GroupStart]:
         """Fetch where the consumer group resumes each partition: at its committed offset, or "earliest".
 
         "earliest" is for a partition that is younger than the group. Other partitions without a committed
         offset are left out.
         """
-        committed_offsets, from_start_partitions = await self._fetch_pages(pairs)
+        committed_offsets, from_start_partitions = await self._fetch_pages(partitions)
         return {
             **dict.fromkeys(from_start_partitions, "earliest"),
             **{

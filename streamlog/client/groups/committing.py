@@ -296,9 +296,9 @@ class ConsumerCommitter:
             self._refused_partitions.clear()
             self.commit_processed(self.partitions)
 
-    def commit_processed(self, pairs: Sequence[TopicPartition]) -> None:
+    def commit_processed(self, partitions: Sequence[TopicPartition]) -> None:
         """Queue a commit of the processed records of these partitions."""
-        offsets = self._progress.unsent_offsets(pairs)
+        offsets = self._progress.unsent_offsets(partitions)
         if not offsets:
             return
         offsets_to_commit = {
@@ -315,7 +315,7 @@ class ConsumerCommitter:
         except ClientError:
             return  # Too many commits are pending. The next round has newer offsets.
 
-    async def flush_commits(self, pairs: Sequence[TopicPartition], until_ms: float) -> None:
+    async def flush_commits(self, partitions: Sequence[TopicPartition], until_ms: float) -> None:
         """Make a last automatic commit of these partitions, if automatic commits are on.
 
         Then wait until none of their commits is pending, or until `until_ms`.
@@ -323,28 +323,28 @@ class ConsumerCommitter:
         remaining_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
         try:
             async with asyncio.timeout(remaining_s):
-                await self.wait_for_pending_commits(pairs)
+                await self.wait_for_pending_commits(partitions)
                 while True:
                     self._refused_partitions.clear()
                     if self._is_auto_commit:
-                        self.commit_processed(pairs)
-                    await self.wait_for_pending_commits(pairs)
-                    if self._refused_partitions.keys().isdisjoint(pairs):
+                        self.commit_processed(partitions)
+                    await self.wait_for_pending_commits(partitions)
+                    if self._refused_partitions.keys().isdisjoint(partitions):
                         break
                     # Retry without the lost partitions, so that the others are committed.
-                    pairs = [
+                    partitions = [
                         topic_partition
-                        for topic_partition in pairs
+                        for topic_partition in partitions
                         if topic_partition not in self._refused_partitions
                     ]
         except TimeoutError:
             pass  # The next owner reads the uncommitted records again.
 
-    async def wait_for_pending_commits(self, pairs: Sequence[TopicPartition]) -> None:
+    async def wait_for_pending_commits(self, partitions: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
         ids = [
             partition_id
-            for topic_partition in pairs
+            for topic_partition in partitions
             if (partition_id := self._partition_id_of(topic_partition)) is not None
         ]
         while self._commits.has_pending_for(ids):
@@ -414,9 +414,9 @@ class ConsumerCommitter:
         first_error = None
         sent_offsets: dict[TopicPartition, SentOffset | None] = {}
 
-        def on_epoch_outcome(error: ClientError | None, pairs: list[TopicPartition]) -> None:
+        def on_epoch_outcome(error: ClientError | None, partitions: list[TopicPartition]) -> None:
             nonlocal pending_commit_count, first_error
-            for topic_partition in pairs:
+            for topic_partition in partitions:
                 is_indefinite = error is not None and error.indefinite
                 self._progress.on_commit_ended(
                     topic_partition,
@@ -443,7 +443,7 @@ class ConsumerCommitter:
                         for partition_id, topic_partition in partitions_by_id.items()
                     },
                     partitions_by_id,
-                    partial(on_epoch_outcome, pairs=epoch_partitions),
+                    partial(on_epoch_outcome, partitions=epoch_partitions),
                     merges=merges,
                 )
             )

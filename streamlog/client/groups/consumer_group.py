@@ -240,11 +240,11 @@ class ConsumerGroup:
         if self.is_member and self._start_resolver.unresolved_partitions:
             self._start_resolver.start_lookup_needed.set()
 
-    async def ensure_start_offset(self, pair: TopicPartition) -> None:
+    async def ensure_start_offset(self, topic_partition: TopicPartition) -> None:
         """Find the start offset of a partition now, if it has none."""
-        hold = self._member.owned_by_name.get(pair)
-        if hold is not None and self._fetcher.state_of(pair) is None:
-            await self._start_resolver.place({pair: hold.partition[0]})
+        hold = self._member.owned_by_name.get(topic_partition)
+        if hold is not None and self._fetcher.state_of(topic_partition) is None:
+            await self._start_resolver.place({topic_partition: hold.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
         """Seek back to a record that was taken from an iterator but not processed, to read it again."""

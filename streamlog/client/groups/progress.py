@@ -99,68 +99,72 @@ class ConsumerProgress:
         """Return whether the consumer may return records to the application now."""
         return self._may_return_records()
 
-    def on_records_returned(self, pair: TopicPartition) -> None:
+    def on_records_returned(self, topic_partition: TopicPartition) -> None:
         """Note that the application has received records of this partition, or an iterator over them."""
-        self._partitions_in_process[pair] = self._read_partitions[pair] = None
-        self._reads_awaiting_transaction[pair] = self._read_count
+        self._partitions_in_process[topic_partition] = self._read_partitions[topic_partition] = None
+        self._reads_awaiting_transaction[topic_partition] = self._read_count
         if self._partitions_read_before_loss:
-            self._partitions_read_before_loss.pop(pair, None)
+            self._partitions_read_before_loss.pop(topic_partition, None)
 
-    def on_iteration_ended(self, pair: TopicPartition, in_hand_from: int) -> None:
+    def on_iteration_ended(self, topic_partition: TopicPartition, in_hand_from: int) -> None:
         """Mark a batch's records before `in_hand_from` as processed, when the iteration over it ends.
 
         `in_hand_from` is the offset of the last record that the application took.
         """
-        run = self._by_partition.get(pair)
+        run = self._by_partition.get(topic_partition)
         if (
             run is not None
-            and pair in self._partitions_in_process
-            and not self._is_committed_since_last_read(pair)
+            and topic_partition in self._partitions_in_process
+            and not self._is_committed_since_last_read(topic_partition)
         ):
             run.done_offset = in_hand_from
 
     # Events from the consumer.
 
-    def start_partition(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
+    def start_partition(
+        self, topic_partition: TopicPartition, offset: int, committed: int | None
+    ) -> None:
         """Begin to track a partition that is read from `offset`. `committed` is its committed offset.
 
         If the application is still processing records of the partition, the new start takes effect when
         the application asks for more records.
         """
-        run = self._by_partition.get(pair)
-        if run is not None and pair in self._partitions_in_process:
-            self._repositioned_partitions[pair] = None
+        run = self._by_partition.get(topic_partition)
+        if run is not None and topic_partition in self._partitions_in_process:
+            self._repositioned_partitions[topic_partition] = None
             return
         if run is not None:
             committed = run.committed
-        self._by_partition[pair] = _ProgressSinceSeek(
+        self._by_partition[topic_partition] = _ProgressSinceSeek(
             offset, offset if committed == offset else NO_OFFSET
         )
 
-    def on_seek(self, pair: TopicPartition) -> None:
+    def on_seek(self, topic_partition: TopicPartition) -> None:
         """Note that a partition's position was moved. Commits reflect that after the next read."""
-        if pair in self._by_partition:
-            self._partitions_in_process[pair] = self._repositioned_partitions[pair] = None
-        self._partitions_read_before_loss.pop(pair, None)
+        if topic_partition in self._by_partition:
+            self._partitions_in_process[topic_partition] = self._repositioned_partitions[
+                topic_partition
+            ] = None
+        self._partitions_read_before_loss.pop(topic_partition, None)
 
-    def drop_partition(self, pair: TopicPartition) -> None:
+    def drop_partition(self, topic_partition: TopicPartition) -> None:
         """Stop tracking a partition. Call this while its position is still known."""
-        if self.has_records_in_process(pair):
-            self._lost_while_processing[pair] = None
-        if self.has_uncommitted_reads(pair):
-            self.partition_lost_uncommitted = pair
+        if self.has_records_in_process(topic_partition):
+            self._lost_while_processing[topic_partition] = None
+        if self.has_uncommitted_reads(topic_partition):
+            self.partition_lost_uncommitted = topic_partition
         for partition_map in (
             self._by_partition,
             self._partitions_in_process,
             self._repositioned_partitions,
             self._reads_awaiting_transaction,
         ):
-            partition_map.pop(pair, None)
-        if pair in self._read_partitions:
-            del self._read_partitions[pair]
+            partition_map.pop(topic_partition, None)
+        if topic_partition in self._read_partitions:
+            del self._read_partitions[topic_partition]
             if len(self._partitions_read_before_loss) >= READ_BEFORE_LOSS_MAX:
                 del self._partitions_read_before_loss[next(iter(self._partitions_read_before_loss))]
-            self._partitions_read_before_loss[pair] = None
+            self._partitions_read_before_loss[topic_partition] = None
 
     def on_read_requested(self) -> None:
         """Mark the records returned so far as processed, because the application asks for more."""
@@ -218,19 +222,19 @@ class ConsumerProgress:
 
     # Queries.
 
-    def has_records_in_process(self, pair: TopicPartition) -> bool:
+    def has_records_in_process(self, topic_partition: TopicPartition) -> bool:
         """Return whether the application may be working on records of this partition."""
-        return pair in self._partitions_in_process and self.processed_offset(
-            pair
-        ) != self.returned_offset(pair)
+        return topic_partition in self._partitions_in_process and self.processed_offset(
+            topic_partition
+        ) != self.returned_offset(topic_partition)
 
-    def has_uncommitted_reads(self, pair: TopicPartition) -> bool:
+    def has_uncommitted_reads(self, topic_partition: TopicPartition) -> bool:
         """Return whether the application has read records of this partition that no commit covers yet."""
-        run = self._by_partition.get(pair)
+        run = self._by_partition.get(topic_partition)
         return (
             run is not None
-            and pair in self._reads_awaiting_transaction
-            and self.returned_offset(pair) != run.committed
+            and topic_partition in self._reads_awaiting_transaction
+            and self.returned_offset(topic_partition) != run.committed
         )
 
     def unfinished(self) -> dict[TopicPartition, range]:
@@ -258,31 +262,33 @@ class ConsumerProgress:
         """The partitions lost since the last read while the application was processing their records."""
         return list(self._lost_while_processing)
 
-    def was_read_before_loss(self, pair: TopicPartition) -> bool:
+    def was_read_before_loss(self, topic_partition: TopicPartition) -> bool:
         """Return whether the application last read this partition before the member lost the partition.
 
         If so, any offset that the application has for the partition is from the earlier assignment.
         """
-        return pair in self._partitions_read_before_loss
+        return topic_partition in self._partitions_read_before_loss
 
-    def processed_offset(self, pair: TopicPartition) -> int | None:
+    def processed_offset(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset after the last record that the application has finished."""
-        run = self._by_partition.get(pair)
+        run = self._by_partition.get(topic_partition)
         if run is None:
             return None
-        if pair not in self._partitions_in_process or self._is_committed_since_last_read(pair):
+        if topic_partition not in self._partitions_in_process or self._is_committed_since_last_read(
+            topic_partition
+        ):
             return run.done_offset
-        in_hand_from = self._source.last_iterated_offset(pair)
+        in_hand_from = self._source.last_iterated_offset(topic_partition)
         return run.done_offset if in_hand_from is None else in_hand_from
 
-    def returned_offset(self, pair: TopicPartition) -> int | None:
+    def returned_offset(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset after the last record that was returned to the application."""
-        run = self._by_partition.get(pair)
+        run = self._by_partition.get(topic_partition)
         if run is None:
             return None
         return (
-            self._source.position_of(pair)
-            if pair in self._partitions_in_process
+            self._source.position_of(topic_partition)
+            if topic_partition in self._partitions_in_process
             else run.done_offset
         )
 
@@ -299,25 +305,28 @@ class ConsumerProgress:
 
     # Commits.
 
-    def transaction_commit_callback(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
+    def transaction_commit_callback(
+        self, topic_partition: TopicPartition, offset: int
+    ) -> Callable[[], None]:
         """Return a function to call once a transaction has committed this offset."""
-        run = self._by_partition.get(pair)
-        ask = self._reads_awaiting_transaction.get(pair)
+        run = self._by_partition.get(topic_partition)
+        ask = self._reads_awaiting_transaction.get(topic_partition)
         covers = (
-            offset == self.returned_offset(pair) and self._source.last_iterated_offset(pair) is None
+            offset == self.returned_offset(topic_partition)
+            and self._source.last_iterated_offset(topic_partition) is None
         )
 
         def note() -> None:
             if run is not None:
                 run.committed = offset
             # The position may still pass aborted records, which does not make it read ahead.
-            if covers and self._reads_awaiting_transaction.get(pair) == ask:
-                self._reads_awaiting_transaction.pop(pair, None)
+            if covers and self._reads_awaiting_transaction.get(topic_partition) == ask:
+                self._reads_awaiting_transaction.pop(topic_partition, None)
 
         return note
 
     def uncommitted_offsets(
-        self, pairs: Iterable[TopicPartition], *, handed: bool
+        self, partitions: Iterable[TopicPartition], *, handed: bool
     ) -> dict[TopicPartition, int]:
         """Return the offset to commit for each partition whose progress is not confirmed as committed.
 
@@ -325,7 +334,7 @@ class ConsumerProgress:
         covers only the processed records, and is included only if it is beyond the committed offset.
         """
         offsets: dict[TopicPartition, int] = {}
-        for topic_partition in pairs:
+        for topic_partition in partitions:
             offset = (
                 self.returned_offset(topic_partition)
                 if handed
@@ -344,9 +353,9 @@ class ConsumerProgress:
                 offsets[topic_partition] = offset
         return offsets
 
-    def unsent_offsets(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    def unsent_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return each partition's processed offset, unless a stored or pending commit covers it."""
-        uncommitted_offsets = self.uncommitted_offsets(pairs, handed=False)
+        uncommitted_offsets = self.uncommitted_offsets(partitions, handed=False)
         return {
             topic_partition: offset
             for topic_partition, offset in uncommitted_offsets.items()
@@ -354,20 +363,27 @@ class ConsumerProgress:
         }
 
     def on_commit_sent(
-        self, pair: TopicPartition, offset: int, *, by_application: bool
+        self, topic_partition: TopicPartition, offset: int, *, by_application: bool
     ) -> SentOffset | None:
         """Note a pending commit of this offset. The caller must report its outcome to `on_commit_ended`."""
-        run = self._by_partition.get(pair)
+        run = self._by_partition.get(topic_partition)
         if run is None:
             return None
         run.commits_in_flight += 1
         run.pending_offset_max = max(
-            run.pending_offset_max, offset, self.processed_offset(pair) or 0
+            run.pending_offset_max, offset, self.processed_offset(topic_partition) or 0
         )
-        return SentOffset(run, offset, run.finish_count, self.returned_offset(pair), by_application)
+        return SentOffset(
+            run, offset, run.finish_count, self.returned_offset(topic_partition), by_application
+        )
 
     def on_commit_ended(
-        self, pair: TopicPartition, sent: SentOffset | None, *, stored: bool, maybe: bool = False
+        self,
+        topic_partition: TopicPartition,
+        sent: SentOffset | None,
+        *,
+        stored: bool,
+        maybe: bool = False,
     ) -> None:
         """Update a partition's progress after the commit of the offset `sent` has succeeded or failed.
 
@@ -392,16 +408,16 @@ class ConsumerProgress:
         if (
             not sent.by_application
             or returned_offset is None
-            or self._by_partition.get(pair) is not progress
+            or self._by_partition.get(topic_partition) is not progress
         ):
             return
-        if (progress.finish_count, self.returned_offset(pair)) != (
+        if (progress.finish_count, self.returned_offset(topic_partition)) != (
             sent.finish_count,
             returned_offset,
         ):
             return  # The application has read on meanwhile.
         progress.done_offset = min(sent.offset, returned_offset)
         progress.declared_position = returned_offset
-        self._repositioned_partitions.pop(pair, None)
-        if pair in self._partitions_in_process:
+        self._repositioned_partitions.pop(topic_partition, None)
+        if topic_partition in self._partitions_in_process:
             self.records_finished.set()

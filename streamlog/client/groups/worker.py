@@ -112,7 +112,7 @@ class WorkerConsumer(Protocol):
 class _WorkerPartition:
     """The worker's state for one partition, for as long as the member owns it."""
 
-    pair: TopicPartition
+    topic_partition: TopicPartition
     progress: PartitionProgress = field(default_factory=PartitionProgress)
     running: int = 0
     """The number of the partition's records that handlers are working on."""
@@ -351,7 +351,7 @@ class Worker:
             if topic_partition in self._partitions
         ]
         for worker_partition in worker_partitions:
-            self._partitions_to_commit.pop(worker_partition.pair, None)
+            self._partitions_to_commit.pop(worker_partition.topic_partition, None)
         self._stop_partitions(worker_partitions)
 
     def unfinished(self) -> dict[TopicPartition, range]:
@@ -577,16 +577,16 @@ class Worker:
     ) -> None:
         if (
             worker_partition.progress.mark_done(tracked_record)
-            and self._partitions.get(worker_partition.pair) is worker_partition
+            and self._partitions.get(worker_partition.topic_partition) is worker_partition
         ):
-            self._partitions_to_commit[worker_partition.pair] = worker_partition
+            self._partitions_to_commit[worker_partition.topic_partition] = worker_partition
         if (
             worker_partition.is_paused
             and not worker_partition.leaving.is_set()
             and 2 * worker_partition.progress.tracked_record_count <= self._max_in_flight
         ):
             worker_partition.is_paused = False
-            self._consumer.resume(worker_partition.pair)
+            self._consumer.resume(worker_partition.topic_partition)
 
     # Committing.
 
@@ -626,8 +626,8 @@ class Worker:
                 worker_partition = worker_partitions[TopicPartition(*topic_partition)]
                 if error is None:
                     worker_partition.committed = max(worker_partition.committed or 0, offset)
-                elif self._partitions.get(worker_partition.pair) is worker_partition:
-                    self._partitions_to_commit[worker_partition.pair] = worker_partition
+                elif self._partitions.get(worker_partition.topic_partition) is worker_partition:
+                    self._partitions_to_commit[worker_partition.topic_partition] = worker_partition
 
         return committed
 
@@ -637,14 +637,14 @@ class Worker:
         try:
             for share in shares:
                 resume_at = share.progress.resume_offset
-                if resume_at is not None and self._partitions.get(share.pair) is share:
-                    await self._consumer.seek(share.pair, resume_at)
+                if resume_at is not None and self._partitions.get(share.topic_partition) is share:
+                    await self._consumer.seek(share.topic_partition, resume_at)
             offsets = _uncommitted_offsets(self._partitions.values())
             if offsets:
                 await self._consumer.commit(offsets)
             for share in self._partitions.values():
                 if share.is_paused:
-                    self._consumer.resume(share.pair)
+                    self._consumer.resume(share.topic_partition)
         except ClientClosed:
             pass  # The consumer has already called `revoked`.
         except ClientError as error:
@@ -684,7 +684,7 @@ async def _call_handler_in_span(consumer: Any, handler: Handler, record: Consume
 def _uncommitted_offsets(shares: Iterable[_WorkerPartition]) -> dict[tuple[str, int], int]:
     """Return how far each partition is processed, unless that offset is known to be committed."""
     return {
-        share.pair: position
+        share.topic_partition: position
         for share in shares
         if (position := share.progress.position) is not None and position != share.committed
     }

@@ -21,10 +21,10 @@ Bounds = Mapping[tuple[str, int], tuple[int, int]]
 """The start and the exclusive end of each partition."""
 
 
-async def fetch_partition_bounds(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
+async def fetch_partition_bounds(admin: Admin, partitions: Sequence[tuple[str, int]]) -> Bounds:
     """Look up the start and end offsets of partitions. Raises ClientError or ValueError."""
-    starts = await admin.list_offsets(pairs, "earliest")
-    ends = await admin.list_offsets(pairs, "latest")
+    starts = await admin.list_offsets(partitions, "earliest")
+    ends = await admin.list_offsets(partitions, "latest")
     return {
         topic_partition: (start.offset, ends[topic_partition].offset)
         for topic_partition, start in starts.items()

@@ -236,12 +236,12 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         loop = asyncio.get_running_loop()
         pending_positions = list[pb.DeadLetterPlace]()
         count = partition = 0
-        due_s = loop.time()
+        next_request_at_s = loop.time()
 
         async def send() -> None:
-            nonlocal count, due_s
+            nonlocal count, next_request_at_s
             while pending_positions:
-                await asyncio.sleep(due_s - loop.time())
+                await asyncio.sleep(next_request_at_s - loop.time())
                 request = pb.ResolveDeadLettersRequest(
                     queue=name,
                     topic=resolved_letters.topic,
@@ -255,7 +255,7 @@ class DeadLetterAdminMethods(QueueAdminMethods):
                     self._metadata, request, pb.ResolveDeadLettersResponse
                 )
                 count = count + response.resolved
-                due_s = sent_s + response.taken / per_second
+                next_request_at_s = sent_s + response.taken / per_second
                 del pending_positions[: response.taken]
 
         async with aclosing(

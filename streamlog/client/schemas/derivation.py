@@ -57,15 +57,18 @@ def derive_schema(annotation: Any, schema_type: str) -> str:
     """Derive an "AVRO" or "JSON" schema from a Python type, and return its text. Raises TypeError."""
     shape = shape_of(annotation)
     schema = (
-        _AvroSchemaDeriver().of(shape, "the value")
+        _AvroSchemaFromTypeBuilder().of(shape, "the value")
         if schema_type == "AVRO"
-        else _JsonSchemaDeriver(shape).root_schema()
+        else _JsonSchemaFromTypeBuilder(shape).root_schema()
     )
     return json.dumps(schema, default=as_json_text)
 
 
-class _SchemaDeriver:
-    """The base class for deriving an Avro schema or a JSON Schema. `where` names a field in errors."""
+class _SchemaFromTypeBuilder:
+    """The base class for building an Avro schema or a JSON Schema from a Python type.
+
+    In the methods, `location` names a field in errors.
+    """
 
     def __init__(self) -> None:
         self._classes_by_name: dict[str, type] = {}
@@ -98,7 +101,7 @@ class _SchemaDeriver:
                 )
 
 
-class _AvroSchemaDeriver(_SchemaDeriver):
+class _AvroSchemaFromTypeBuilder(_SchemaFromTypeBuilder):
     """Derives an Avro schema from a Python type."""
 
     def of(self, shape: TypeShape, where: str) -> Any:
@@ -155,7 +158,7 @@ class _AvroSchemaDeriver(_SchemaDeriver):
         return field_schema
 
 
-class _JsonSchemaDeriver(_SchemaDeriver):
+class _JsonSchemaFromTypeBuilder(_SchemaFromTypeBuilder):
     """Derives a JSON Schema from a Python type."""
 
     def __init__(self, root: TypeShape) -> None:

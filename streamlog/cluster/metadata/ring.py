@@ -142,7 +142,7 @@ class PlacementRing:
             return []
         lowest_cost = min(costs)
 
-        def overreaches(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
+        def excess_distance_by_candidate(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
             return {
                 node_id: self.distance_over_limit((*replica_nodes, node_id))
                 for node_id in filter(is_free, nodes)
@@ -163,7 +163,7 @@ class PlacementRing:
         )
         while centre is not None and 2 * radius < ring_size:
             positions = range(centre - radius, centre + radius + 1)
-            overreach_by_node = overreaches(
+            overreach_by_node = excess_distance_by_candidate(
                 self._nodes_in_order[position % ring_size] for position in positions
             )
             if (
@@ -173,7 +173,7 @@ class PlacementRing:
                 break
             radius *= 2
         else:
-            overreach_by_node = overreaches(self._nodes_in_order)
+            overreach_by_node = excess_distance_by_candidate(self._nodes_in_order)
         min_overreach = min(overreach_by_node.values())
         return [
             node_id

@@ -34,12 +34,12 @@ class UserBudget:
     def __init__(self, shares: SharedLimit, user: str, unit: str) -> None:
         self._shared_limit = shares
         self._user = user
-        self._unit = unit
+        self._unit_name = unit
 
     def borrow(self, amount: int) -> AbstractContextManager[None]:
         """Return a context manager that holds `amount` of the limit, or raise PubSubError."""
         if not self._shared_limit.may_take(self._user, amount):
-            error_message = f"The gateway allows {self._shared_limit.limit:,} {self._unit} at a time. Try again."
+            error_message = f"The gateway allows {self._shared_limit.limit:,} {self._unit_name} at a time. Try again."
             raise PubSubError(StatusCode.RESOURCE_EXHAUSTED, error_message)
         return self._shared_limit.holding(self._user, amount)
 

@@ -63,7 +63,7 @@ class PubSubClients:
             await self._refuse_login(context, "the call has no token")
         try:
             login = await exit_stack.enter_async_context(
-                self._login_cache.use_login(token, _address_of(context))
+                self._login_cache.use_login(token, _caller_ip_address(context))
             )
         except ValueError as error:
             await self._refuse_login(context, str(error))
@@ -80,7 +80,7 @@ class PubSubClients:
 
     async def _refuse_login(self, context: _Context, reason: str) -> NoReturn:
         # The cluster's audit log has only the gateway's address.
-        address = _address_of(context)
+        address = _caller_ip_address(context)
         self.log.warn("login_refused", source=address, address=address)  # noqa: G010 - not logging
         await context.abort(
             StatusCode.UNAUTHENTICATED, f"The login failed: {reason}. {_LOGIN_HINT}"
@@ -93,6 +93,6 @@ def _token_of(context: _Context) -> str:
     return (token if scheme.lower() == "bearer" else metadata.get("x-goog-api-key", "")).strip()
 
 
-def _address_of(context: _Context) -> str:
+def _caller_ip_address(context: _Context) -> str:
     """Return the caller's IP address, from gRPC's name for the peer, such as "ipv4:127.0.0.1:80"."""
     return unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")

@@ -87,7 +87,7 @@ class SubscriptionDeliverer:
             self.is_lagging = False
         except (DeliveryBlocked, ClientError) as error:
             if str(error) != self.problem:
-                self._warn("subscription_held", str(error))
+                self._log_warning("subscription_held", str(error))
             self.problem, self._retry_at_s = str(error), time.monotonic() + RETRY_S
         finally:
             self.is_running = False
@@ -179,7 +179,7 @@ class SubscriptionDeliverer:
                     ]
                 ):
                     if dropped_summary := await deliver_batch(store, subscription, batch):
-                        self._warn("messages_dropped", dropped_summary)
+                        self._log_warning("messages_dropped", dropped_summary)
                     self._advance_delivered_offset(batch[-1].offset + 1)
                 self._advance_delivered_offset(end_offset)
         except AuthenticationFailed:
@@ -206,7 +206,7 @@ class SubscriptionDeliverer:
         self._progress_event.set()
         self._progress_event = asyncio.Event()
 
-    def _warn(self, event: str, reason: str) -> None:
+    def _log_warning(self, event: str, reason: str) -> None:
         subscription = self.subscription
         log_fields = {"topic": self.topic.name, "subscription": subscription.id}
         self._log.warn(

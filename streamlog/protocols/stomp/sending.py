@@ -28,12 +28,12 @@ class StompPublisher:
         self,
         channel: MessagingChannel,
         subscriptions: StompSubscriptions,
-        holding: ConnectionMemory,
+        connection_memory: ConnectionMemory,
         user: str,
     ) -> None:
         self._channel = channel
         self._subscriptions = subscriptions
-        self._connection_memory = holding
+        self._connection_memory = connection_memory
         self._user = user
         self.transactions: dict[str, BufferedTransaction] = {}
 

@@ -270,7 +270,7 @@ class QueueDispatcher:
                 partition, tuple(min(offset, end) for offset in self.cursors[partition])
             )
         self.reservation.forget_partition(partition)
-        self._split_at(partition, end)
+        self._split_ranges_at(partition, end)
         lost_ids = [
             id_
             for id_, row in self.open_messages.messages.items()
@@ -358,7 +358,7 @@ class QueueDispatcher:
 
     def drop_waiting_below(self, partition: PartitionId, start: int) -> int:
         """Drop a partition's ready and delayed messages below offset `start`, and return their number."""
-        self._split_at(partition, start)
+        self._split_ranges_at(partition, start)
         waiting_ids = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
         messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting_ids)
         return self.drop_rows(
@@ -400,7 +400,7 @@ class QueueDispatcher:
         is identified by the revision that commits it, so one revision must not lease the same message
         twice.
         """
-        return self._lease(count, lessee, now, self.head.revision + 1, ID_END)
+        return self._lease_messages(count, lessee, now, self.head.revision + 1, ID_END)
 
     def lease_early(
         self, count: int, lessee: LeaseOptions, consumer: int, now: ClockReading
@@ -409,7 +409,7 @@ class QueueDispatcher:
 
         Only messages that an earlier commit has reserved for this stream qualify.
         """
-        ids_end = self.reservation.early_lease_ids_end(
+        ids_end = self.reservation.id_limit_for_uncommitted_leases(
             consumer, lessee.stored_lease_ms, now.monotonic_ms
         )
         is_tick_due = (
@@ -417,9 +417,9 @@ class QueueDispatcher:
         )  # A message may have expired.
         if not ids_end or is_tick_due or self.held_reason or not allows_message_runs(self.config):
             return []
-        return self._lease(count, lessee, now, EARLY_LEASE, ids_end)
+        return self._lease_messages(count, lessee, now, EARLY_LEASE, ids_end)
 
-    def _lease(
+    def _lease_messages(
         self, count: int, lessee: LeaseOptions, now: ClockReading, number: int, ids_end: int
     ) -> list[RowLease]:
         """Lease up to `count` of the next messages with ids below `ids_end`.
@@ -613,7 +613,7 @@ class QueueDispatcher:
         else:
             self._retry_or_mark_dead(id_, None, how.error or "rejected", now)
 
-    def _split_at(self, partition: PartitionId, offset: int) -> None:
+    def _split_ranges_at(self, partition: PartitionId, offset: int) -> None:
         """Split the range of messages that extends across this offset of a partition, if there is one."""
         for id_ in list(self.open_messages.runs):
             message = self.open_messages.messages[id_]

@@ -157,7 +157,7 @@ class OpenMessages:
 
     def is_full(self, message: MessageRange) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
-        return self._level_of(message).open >= self._level_limit
+        return self._priority_level_of(message).open >= self._level_limit
 
     def is_key_crowded(self, message: MessageRange) -> bool:
         """Return whether a message's key has so many unfinished messages that it should be postponed.
@@ -165,7 +165,7 @@ class OpenMessages:
         That is never the case while the message's priority level is less than half full.
         """
         is_long = len(self._ids_by_key.get(message.key_hash, ())) >= self._crowded_key_size
-        return is_long and 2 * self._level_of(message).open >= self._level_limit
+        return is_long and 2 * self._priority_level_of(message).open >= self._level_limit
 
     def needs_more_of_key(self, key_hash: int, priorities: Iterable[int]) -> bool:
         """Return whether the queue should read more of a key's postponed messages.
@@ -363,12 +363,12 @@ class OpenMessages:
         if self.on_phase_change:
             self.on_phase_change(range(id_, id_ + length), old_phase, new_phase)
         if old_phase is None:
-            self._level_of(message).open += length
+            self._priority_level_of(message).open += length
         else:
             del self.by_phase[old_phase][id_]
             self.counts[old_phase] -= length
         if new_phase is None:
-            self._level_of(message).open -= length
+            self._priority_level_of(message).open -= length
         else:
             self.by_phase[new_phase][id_] = None
             self.counts[new_phase] += length
@@ -401,7 +401,7 @@ class OpenMessages:
         message = self.messages[id_]
         partition = self._partition_of(id_)
         if is_offered:
-            level = self._level_of(message)
+            level = self._priority_level_of(message)
             count_change = message.run or 1
             self._level_by_deliverable_id[id_] = level
             level.offered.add(id_)
@@ -421,5 +421,5 @@ class OpenMessages:
         message = self.messages[id_]
         return self._redriven_origins.get(id_) or (message.topic_id, message.partition)
 
-    def _level_of(self, message: MessageRange) -> _PriorityLevel:
+    def _priority_level_of(self, message: MessageRange) -> _PriorityLevel:
         return self._levels[min(message.priority, len(self._levels) - 1)]

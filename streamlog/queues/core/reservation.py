@@ -44,7 +44,7 @@ class _ReservedOffsets(NamedTuple):
     """Consecutive offsets of a partition that have got their message ids in advance."""
 
     offset: int
-    length: int
+    offset_count: int
     first_id: int
 
 
@@ -96,9 +96,9 @@ class LeaseReservation:
         """
         partition = message.topic_id, message.partition
         self._last_read_at_ms[partition] = now_ms
-        for offset, length, first_id in self.offsets.get(partition, ()):
-            if 0 <= (offset_delta := message.offset - offset) < length:
-                return first_id + offset_delta, min(message.length, length - offset_delta)
+        for offset, offset_count, first_id in self.offsets.get(partition, ()):
+            if 0 <= (offset_delta := message.offset - offset) < offset_count:
+                return first_id + offset_delta, min(message.length, offset_count - offset_delta)
         return None, message.length
 
     def count_leases(self, count: int, now_ms: float) -> None:
@@ -106,7 +106,7 @@ class LeaseReservation:
         self._leased_count = self._leased_count + count
         self._last_leased_at_ms = now_ms
 
-    def early_lease_ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
+    def id_limit_for_uncommitted_leases(self, consumer: int, lease_ms: int, now_ms: float) -> int:
         """Return the id below which messages may now be leased to a stream without awaiting a commit.
 
         Return 0 if the reservation does not cover this stream, or leases of this length.
@@ -121,9 +121,9 @@ class LeaseReservation:
         """Return whether any of these message ids is reserved for an offset that is not read yet."""
         return any(
             max(ids.start, first_id + max(0, min(cursors[partition]) - offset))
-            < min(ids.stop, first_id + length)
+            < min(ids.stop, first_id + offset_count)
             for partition, reserved_ranges in self.offsets.items()
-            for offset, length, first_id in reserved_ranges
+            for offset, offset_count, first_id in reserved_ranges
         )
 
     def forget_partition(self, partition: PartitionId) -> None:
@@ -158,10 +158,10 @@ class LeaseReservation:
             del head.reservation.offsets[:]
         elif consumers and now_ms < self._last_leased_at_ms + RESERVATION_WINDOW_MS:
             ids_end = _id_after(target_count, deliverable_rows)
-            length = (
+            offset_count = (
                 2 * target_count if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
             )
-            self._renew_offsets(head, {} if ids_end else cursors, length, now_ms)
+            self._renew_offsets(head, {} if ids_end else cursors, offset_count, now_ms)
             lease_ms = max(consumers.values())
             ids_end = ids_end or head.next_message_id
             self._proposed_limits = _EarlyLeaseLimits(
@@ -179,14 +179,20 @@ class LeaseReservation:
         for (topic_id, number), reserved_ranges in self.offsets.items():
             for reserved_range in reserved_ranges:
                 head.reservation.offsets.add(
-                    topic_id=topic_id, partition=number, **reserved_range._asdict()
+                    topic_id=topic_id,
+                    partition=number,
+                    offset=reserved_range.offset,
+                    length=reserved_range.offset_count,
+                    first_id=reserved_range.first_id,
                 )
 
     def on_committed(self) -> None:
         """Record that the reservation from the last `propose` is committed, so that it may be used."""
         self._committed_limits = self._proposed_limits
 
-    def _renew_offsets(self, head: QueueHead, cursors: Cursors, length: int, now_ms: float) -> None:
+    def _renew_offsets(
+        self, head: QueueHead, cursors: Cursors, offset_count: int, now_ms: float
+    ) -> None:
         self._last_read_at_ms = {
             partition: at_ms
             for partition, at_ms in self._last_read_at_ms.items()
@@ -200,12 +206,12 @@ class LeaseReservation:
             kept_ranges = [
                 reserved_range
                 for reserved_range in ranges
-                if reserved_range.offset + reserved_range.length > cursor
+                if reserved_range.offset + reserved_range.offset_count > cursor
             ]
-            end = kept_ranges[-1].offset + kept_ranges[-1].length if kept_ranges else cursor
-            if end - cursor <= length // 2:
-                kept_ranges.append(_ReservedOffsets(end, length, head.next_message_id))
-                head.next_message_id += length
+            end = kept_ranges[-1].offset + kept_ranges[-1].offset_count if kept_ranges else cursor
+            if end - cursor <= offset_count // 2:
+                kept_ranges.append(_ReservedOffsets(end, offset_count, head.next_message_id))
+                head.next_message_id += offset_count
             self.offsets[partition] = kept_ranges
 
 
@@ -214,8 +220,8 @@ def _id_after(count: int, rows: Iterable[tuple[int, int]]) -> int:
 
     `rows` has the first id and the length of each range of messages.
     """
-    for id_, length in rows:
-        if length >= count:
+    for id_, message_count in rows:
+        if message_count >= count:
             return id_ + count
-        count -= length
+        count -= message_count
     return 0

@@ -147,7 +147,7 @@ async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -
         )
     due_ms = _checked_due_ms(request.due, coordinator.now_ms())
     record = _checked_record(topic, request)
-    full_fingerprint, untraced_fingerprint = _fingerprints(request)
+    full_fingerprint, untraced_fingerprint = _compute_fingerprints(request)
     state = context.topic_access.view.state
     is_known_to_all = state is not None and state.cluster_version >= VERSION_WITH_TRACED_SCHEDULES
     entry = ScheduleEntry(
@@ -170,7 +170,7 @@ async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -
     )
 
 
-def _fingerprints(request: pb.ScheduleRequest) -> tuple[int, int]:
+def _compute_fingerprints(request: pb.ScheduleRequest) -> tuple[int, int]:
     """Return the checksums of the request with and without its trace context."""
     full_fingerprint = zlib.crc32(request.SerializeToString(deterministic=True))
     non_trace_headers = [header for header in request.headers if header.name not in _TRACE_HEADERS]

@@ -139,7 +139,7 @@ class CleaningPass:
         """
         self._records = records
         self._history = records.history
-        self._order = order
+        self._cleaning_order = order
         self._settings = settings
         self._host = host
         self._pacer = pace
@@ -159,7 +159,7 @@ class CleaningPass:
         """
         records = self._records
         history = self._history
-        order = self._order
+        order = self._cleaning_order
         offset_at = records.creation.offset_at
         erasures = tuple(
             (offset_at(erasure_order.position), erasure_order.erasure)
@@ -188,7 +188,7 @@ class CleaningPass:
     async def _build_key_map(self) -> tuple[KeyMap | None, Offset]:
         """Map each key to its latest offset. Return the map, and the offset below which to compact."""
         offset = max(self._history.manifest.compacted_below, self._start)
-        end = self._order.compact_below
+        end = self._cleaning_order.compact_below
         if offset >= end:
             return None, max(self._history.manifest.compacted_below, end)
         keys = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)

@@ -101,7 +101,7 @@ class GroupLog:
         self._host = host
         self._generation = state.generation
         self._hard_state = state.hard_state
-        self._lost = state.lost
+        self._is_log_lost = state.lost
         self._memberships: MembershipsAt = state.memberships
         self._log_starts: LogStartsAt = state.log_starts
         self._segments = segments
@@ -169,11 +169,11 @@ class GroupLog:
 
     @property
     def needs_install(self) -> bool:
-        return self._segments is None or self._lost
+        return self._segments is None or self._is_log_lost
 
     @property
     def lost(self) -> bool:
-        return self._lost
+        return self._is_log_lost
 
     def term_at(self, end: Position) -> Term | None:
         if self._segments is None:
@@ -433,7 +433,7 @@ class GroupLog:
         return await self.records.copy_history() if self.orders else None
 
     def _refuse_install_if_lost(self) -> None:
-        if self._lost:
+        if self._is_log_lost:
             raise LogCorrupt(
                 self._creation.group_id,
                 "the journal",
@@ -443,7 +443,7 @@ class GroupLog:
 
     def accept_loss(self) -> asyncio.Future[None]:
         invariant(self._segments is not None, "a log goes on that is not there")
-        self._lost = False
+        self._is_log_lost = False
         self._host.mark_changed(self._creation.group_id)
         name = f"go on with group {self._creation.group_id}"
         return self._host.spawn(self._host.checkpoint_now(), name)
@@ -604,7 +604,7 @@ class GroupLog:
             self._memberships,
             tuple(self.terms),
             self._log_starts,
-            self._lost,
+            self._is_log_lost,
         )
 
     def _submit_write(self, write: GroupWrite) -> None:

@@ -86,7 +86,7 @@ def new_decompress_callback() -> Decompress:
     """Return a callback with which the C extension decompresses a batch. It is not thread-safe."""
     decompressor = new_decompressor()
 
-    def plain_of(frames: bytes, byte_position: int) -> bytes | None:
+    def decompress_batch_at(frames: bytes, byte_position: int) -> bytes | None:
         header = read_header(frames, byte_position)
         payload = header.payload(frames, byte_position)
         try:
@@ -98,7 +98,7 @@ def new_decompress_callback() -> Decompress:
         except MalformedPayload:
             return None
 
-    return plain_of
+    return decompress_batch_at
 
 
 class _DigestTable(dict[bytes, int]):
@@ -134,12 +134,12 @@ class KeyMap:
         self._hash_secret = secret
         self._codec = compiled_sieve.codec
         self._decompress = new_decompress_callback()
-        self._capacity = memory_bytes // MEMORY_PER_KEY_BYTES
+        self._key_count_max = memory_bytes // MEMORY_PER_KEY_BYTES
         if self._codec:
-            self._capacity = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_FACTOR_MAX)
+            self._key_count_max = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_FACTOR_MAX)
         self.table_bytes = 0
         """The memory that the table has reserved."""
-        self.table = self._new_table(self._capacity)
+        self.table = self._new_table(self._key_count_max)
         self.is_full = False
         """Whether the last `add` had no room for its first batch. An empty map accepts any batch."""
 
@@ -155,20 +155,20 @@ class KeyMap:
                 self._decompress,
                 BYTES_PER_CALL,
                 self.table,
-                self._capacity,
+                self._key_count_max,
                 self._start,
                 self._end,
             )
         ):
             return Offset(end)
         for batch_index, (header, payload) in enumerate(first_batches(frames)):
-            if len(self.table) + header.record_count > self._capacity and self.table:
+            if len(self.table) + header.record_count > self._key_count_max and self.table:
                 self.is_full = (
                     batch_index == 0
                 )  # The compiled code leaves this to the next call too.
                 break
             records = checked_records(header, payload)
-            if len(records) > self._capacity:
+            if len(records) > self._key_count_max:
                 self.table = self._new_table(len(records))
             for record in records:
                 record_offset = header.base_offset + record.offset_delta

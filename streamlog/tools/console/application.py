@@ -165,7 +165,7 @@ class Console:
         )
         try:
             async with self._request_limiter.acquire(caller):
-                response = await self._route(request, page_request, cookie)
+                response = await self._route_request(request, page_request, cookie)
         except AuthenticationFailed:
             await self._sessions.log_out(cookie)
             response = RedirectResponse(page_request.url(LOGIN, next=page_request.here()), 303)
@@ -180,7 +180,9 @@ class Console:
         response.headers.update(SECURITY_HEADERS)
         return response
 
-    async def _route(self, request: Request, page_request: PageVisit, cookie: str) -> Response:
+    async def _route_request(
+        self, request: Request, page_request: PageVisit, cookie: str
+    ) -> Response:
         is_post = request.method == "POST"
         if is_post:
             page_request.form = await _read_form(request)

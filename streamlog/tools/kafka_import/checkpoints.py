@@ -152,13 +152,15 @@ class ImportDestination:
         return (await self.admin.list_offsets([partition], position))[partition].offset
 
     async def read(
-        self, pair: TopicPartition, start: int, end: int
+        self, topic_partition: TopicPartition, start: int, end: int
     ) -> AsyncGenerator[ConsumerRecord, None]:
         """Yield the records from `start` up to `end` that retention has not deleted."""
         async with self.client.consumer(
             below_start="earliest", prefetch_bytes=READ_AHEAD_BYTES, response_bytes=READ_AHEAD_BYTES
         ) as consumer:
-            async for batch in OffsetRangeScan(consumer, [OffsetRange(pair, start, end)]).records():
+            async for batch in OffsetRangeScan(
+                consumer, [OffsetRange(topic_partition, start, end)]
+            ).records():
                 for record in batch.records:
                     yield record
 
@@ -168,10 +170,12 @@ class CheckpointLog:
     ClientError.
     """
 
-    def __init__(self, destination: ImportDestination, pair: TopicPartition) -> None:
+    def __init__(self, destination: ImportDestination, topic_partition: TopicPartition) -> None:
         self._destination = destination
-        self._topic = pair.topic
-        self._checkpoint_partition = TopicPartition(checkpoint_topic(pair.topic), pair.partition)
+        self._topic = topic_partition.topic
+        self._checkpoint_partition = TopicPartition(
+            checkpoint_topic(topic_partition.topic), topic_partition.partition
+        )
         self._end = self._fence_checked_offset = 0
 
     async def last(self) -> ImportCheckpoint | None:

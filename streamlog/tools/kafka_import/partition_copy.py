@@ -74,15 +74,15 @@ class PartitionImport:
     def __init__(
         self,
         destination: ImportDestination,
-        pair: TopicPartition,
+        topic_partition: TopicPartition,
         first: ImportCheckpoint,
         tolerance: ToleratedImportProblems,
     ) -> None:
         self._destination = destination
-        self._topic_partition = pair
+        self._topic_partition = topic_partition
         self._tolerated_problems = tolerance
-        self._partition_label = f"{pair.topic}/{pair.partition}"
-        self.checkpoint_log = CheckpointLog(destination, pair)
+        self._partition_label = f"{topic_partition.topic}/{topic_partition.partition}"
+        self.checkpoint_log = CheckpointLog(destination, topic_partition)
         self._state = first
         self._saved_checkpoint: ImportCheckpoint | None = None
         self.records = self.size_bytes = 0

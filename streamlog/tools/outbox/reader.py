@@ -181,7 +181,9 @@ class OutboxReader:
                     )
             except ValueError as error:
                 postponed_keys.add(key)
-                self._postpone(row.id, row, f"of its key: {error}; correct that, or delete the row")
+                self._postpone_rows(
+                    row.id, row, f"of its key: {error}; correct that, or delete the row"
+                )
                 continue
             bytes_by_partition[partition] += size_bytes
             if bytes_by_partition[partition] <= capacity_bytes:
@@ -276,7 +278,9 @@ class OutboxReader:
         if len(busy_rows) > LOCKED_KEYS_MAX or (
             busy_rows and len(self._postponed_reasons) > POSTPONED_MAX // 2
         ):
-            self._postpone(busy_rows[0].topic, busy_rows[0], f"of its topic: {ROW_LOCKED_TEXT}")
+            self._postpone_rows(
+                busy_rows[0].topic, busy_rows[0], f"of its topic: {ROW_LOCKED_TEXT}"
+            )
             return []
         available_rows = []
         waiting_keys = set()
@@ -288,7 +292,7 @@ class OutboxReader:
                 continue
             waiting_keys.add(row.key)
             if row.id in row_locks.busy:
-                self._postpone(row.id, row, f"of its key: {ROW_LOCKED_TEXT}")
+                self._postpone_rows(row.id, row, f"of its key: {ROW_LOCKED_TEXT}")
         return available_rows
 
     def _has_locked_all_rows(self, transfer: _BatchTransfer, row_locks: RowLocks) -> bool:
@@ -298,7 +302,7 @@ class OutboxReader:
         """
         for row in transfer.rows:
             if row.id in row_locks.busy:
-                self._postpone(row.topic, row, f"of its topic: {ROW_LOCKED_TEXT}")
+                self._postpone_rows(row.topic, row, f"of its topic: {ROW_LOCKED_TEXT}")
                 return False
         return all(row.id in row_locks.acquired for row in transfer.rows)
 
@@ -353,11 +357,11 @@ class OutboxReader:
             advice = "create it ('streamlog topic create'), or update or delete the rows"
         elif isinstance(error, TimeoutError) or getattr(error, "retriable", False):
             advice = "trying again"
-        self._postpone(
+        self._postpone_rows(
             row.topic, row, f"of its topic: {str(error) or 'no answer in time'}; {advice}"
         )
 
-    def _postpone(self, topic_or_row_id: str | RowId, row: OutboxRow, reason: str) -> None:
+    def _postpone_rows(self, topic_or_row_id: str | RowId, row: OutboxRow, reason: str) -> None:
         """Postpone a topic or a row until the next retry, and report the reason once."""
         if (
             topic_or_row_id not in self._postponed_reasons

@@ -102,9 +102,9 @@ class WorkerSupervisor:
             raise self._failure
         return self._exit_code
 
-    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, signal_number: int, frame: FrameType | None) -> None:
         # A closing terminal can send SIGHUP twice, which is not a request to hurry.
-        if number != signal.SIGHUP or not self._signal_count:
+        if signal_number != signal.SIGHUP or not self._signal_count:
             self._signal_count += 1
 
     def _stop(self) -> None:

@@ -163,15 +163,15 @@ class _Worker:
             _report_to_parent(self._supervisor_pipe, REPLACE_REPORT)
             stop()
 
-        def on_signal(number: int, frame: object) -> None:
+        def on_signal(signal_number: int, frame: object) -> None:
             if os.getpid() == pid:
                 retire()
             else:  # A handler has forked this process.
-                signal.signal(number, signal.SIG_DFL)
-                signal.raise_signal(number)
+                signal.signal(signal_number, signal.SIG_DFL)
+                signal.raise_signal(signal_number)
 
-        for number in stop_signals():
-            signal.signal(number, on_signal)
+        for signal_number in stop_signals():
+            signal.signal(signal_number, on_signal)
         _report_to_parent(self._supervisor_pipe, READY_REPORT)
         return retire
 

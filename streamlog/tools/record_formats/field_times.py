@@ -52,7 +52,7 @@ class TimestampFieldParser:
                 EXIT_USAGE,
             )
         self.field = field
-        self._format = form
+        self._timestamp_format = form
         self._zone = None if zone is None else _parse_time_zone(zone)
         self._notify_user = note
         self._reported_assumptions: set[str] = set()
@@ -66,8 +66,8 @@ class TimestampFieldParser:
             return time_ms
         if time_ms is not None:
             problem = "is not between the years 1970 and 9999"
-        elif self._format is not None:
-            problem = f"does not match --timestamp-format {self._format!r}"
+        elif self._timestamp_format is not None:
+            problem = f"does not match --timestamp-format {self._timestamp_format!r}"
         else:
             problem = (
                 "is neither ISO 8601 (2026-01-31T12:00Z) nor a recent Unix time; describe it with"
@@ -76,16 +76,20 @@ class TimestampFieldParser:
         raise LineUnreadable(f"its {self.field!r} is {quote_shortened(text)}, which {problem}")
 
     def _to_unix_ms(self, text: str) -> int | None:
-        if self._format is not None and self._format not in _MS_PER_UNIT:
-            return self._datetime_to_ms(datetime.strptime(text, self._format), text)  # noqa: DTZ007
+        if self._timestamp_format is not None and self._timestamp_format not in _MS_PER_UNIT:
+            return self._datetime_to_ms(datetime.strptime(text, self._timestamp_format), text)  # noqa: DTZ007
         number = _NUMBER.fullmatch(text)
         if number is None:
             iso = re.sub(r" ?(UTC|GMT|z)$", "Z", text)
-            return None if self._format else self._datetime_to_ms(datetime.fromisoformat(iso), text)
-        unit = self._format or _UNIT_BY_DIGITS.get(len(number[1]))
+            return (
+                None
+                if self._timestamp_format
+                else self._datetime_to_ms(datetime.fromisoformat(iso), text)
+            )
+        unit = self._timestamp_format or _UNIT_BY_DIGITS.get(len(number[1]))
         if unit is None:
             return None
-        if self._format is None and unit != "ms":
+        if self._timestamp_format is None and unit != "ms":
             self._notify_once(f"{self.field!r} is read as Unix time in the unit {unit!r}")
         return int(Decimal(text) * _MS_PER_UNIT[unit])
 

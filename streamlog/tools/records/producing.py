@@ -167,9 +167,9 @@ class ProduceRun:
                 EXIT_USAGE,
             )
 
-    def _on_signal(self, number: signal.Signals) -> None:
+    def _on_signal(self, signal_number: signal.Signals) -> None:
         """Stop reading. On a second signal, also stop waiting for acknowledgements."""
-        self._exit_code = 128 + number
+        self._exit_code = 128 + signal_number
         if self._interrupted:
             self._stop_waiting.set()
         self._interrupted = True

@@ -66,11 +66,11 @@ class FakeGroupSource:
             left = []
             count = 0
             for each in self.waiting:
-                pair = TopicPartition(each.topic, each.partition)
-                if pair in self.paused or count == max_records:
+                topic_partition = TopicPartition(each.topic, each.partition)
+                if topic_partition in self.paused or count == max_records:
                     left.append(each)
                 else:
-                    found.setdefault(pair, []).append(each)
+                    found.setdefault(topic_partition, []).append(each)
                     count += 1
             self.waiting = left
             if found:
@@ -97,16 +97,18 @@ class FakeGroupSource:
             asyncio.get_running_loop().call_soon(on_commit, self.refusal, offsets)
 
     def _commit(self, offsets: Mapping[tuple[str, int], int]) -> None:
-        plain = {TopicPartition(*pair): offset for pair, offset in offsets.items()}
+        plain = {
+            TopicPartition(*topic_partition): offset for topic_partition, offset in offsets.items()
+        }
         self.commits.append(plain)
         if self.refusal is None:
             self.committed |= plain
 
     def pause(self, *partitions: tuple[str, int]) -> None:
-        self.paused |= {TopicPartition(*pair) for pair in partitions}
+        self.paused |= {TopicPartition(*topic_partition) for topic_partition in partitions}
 
     def resume(self, *partitions: tuple[str, int]) -> None:
-        self.paused -= {TopicPartition(*pair) for pair in partitions}
+        self.paused -= {TopicPartition(*topic_partition) for topic_partition in partitions}
         self._arrived.set()
 
     async def seek(self, partition: tuple[str, int], offset: int) -> None:

@@ -46,10 +46,10 @@ class DiaryConsumer(Consumer):
         super().__init__(*args, client_id=name, **options)
         self.name, self.write = name, write
 
-    def grant(self, pair: TopicPartition) -> int | None:
+    def grant(self, topic_partition: TopicPartition) -> int | None:
         """The epoch under which it has the partition."""
         assert self._group is not None
-        hold = self._group._member.owned_by_name.get(pair)
+        hold = self._group._member.owned_by_name.get(topic_partition)
         return None if hold is None else hold.grant_epoch
 
     async def getmany(
@@ -57,9 +57,11 @@ class DiaryConsumer(Consumer):
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
         """As it is, written down."""
         taken = await super().getmany(max_records=max_records, timeout_ms=timeout_ms)
-        for pair, records in taken.items():
+        for topic_partition, records in taken.items():
             offsets = " ".join(str(record.offset) for record in records)
-            self.write(f"taken {self.name} {pair.partition} {self.grant(pair)} {offsets}")
+            self.write(
+                f"taken {self.name} {topic_partition.partition} {self.grant(topic_partition)} {offsets}"
+            )
         return taken
 
     async def commit(self, offsets: Any = None) -> None:
@@ -96,14 +98,14 @@ async def read_in_a_loop(consumer: DiaryConsumer) -> None:
     with suppress(ClientClosed):
         while True:
             taken = await consumer.getmany(max_records=IN_FLIGHT, timeout_ms=60_000)
-            for pair, records in taken.items():
+            for topic_partition, records in taken.items():
                 await asyncio.sleep(HANDLING_S)
                 done = " ".join(f"{record.offset}:{record.value.decode()}" for record in records)
-                consumer.write(f"done {consumer.name} {pair.partition} {done}")
+                consumer.write(f"done {consumer.name} {topic_partition.partition} {done}")
                 # They are somebody else's by now, or their answer got lost: somebody gets them
                 # again.
                 with suppress(ClientError):
-                    await consumer.commit({pair: records[-1].offset + 1})
+                    await consumer.commit({topic_partition: records[-1].offset + 1})
 
 
 async def work(consumer: DiaryConsumer, commit_ms: int) -> None:

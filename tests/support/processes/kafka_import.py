@@ -116,10 +116,10 @@ class Migration:
         return [record.value for record in self.records(partition, start)]
 
     def end(self, partition=0):
-        pair = TopicPartition(self.topic, partition)
+        topic_partition = TopicPartition(self.topic, partition)
         with suppress(TopicUnknown):
             if partition < len(self.admin.describe_topic(self.topic).partitions):
-                return self.admin.list_offsets([pair], "latest")[pair].offset
+                return self.admin.list_offsets([topic_partition], "latest")[topic_partition].offset
         return 0
 
     def unread(self, group):

@@ -91,30 +91,30 @@ async def confluent_read(cluster, topic, start=0):
 
 
 async def aiokafka_read(cluster, topic, start=0):
-    events, pair = {}, aiokafka.TopicPartition(topic, 0)
+    events, topic_partition = {}, aiokafka.TopicPartition(topic, 0)
     consumer = aiokafka.AIOKafkaConsumer(
         bootstrap_servers=cluster.kafka_bootstrap, fetch_max_wait_ms=10
     )
     async with asyncio.timeout(WAIT_SECONDS), consumer:
-        consumer.assign([pair])
-        consumer.seek(pair, start)
-        end = (await consumer.end_offsets([pair]))[pair]
-        while await consumer.position(pair) < end:
-            for r in (await consumer.getmany(timeout_ms=1_000)).get(pair, ()):
+        consumer.assign([topic_partition])
+        consumer.seek(topic_partition, start)
+        end = (await consumer.end_offsets([topic_partition]))[topic_partition]
+        while await consumer.position(topic_partition) < end:
+            for r in (await consumer.getmany(timeout_ms=1_000)).get(topic_partition, ()):
                 events[r.offset] = Event(r.value, r.key, tuple(r.headers), r.timestamp)
     return events
 
 
 async def native_read(cluster, topic, start=0):
-    events, pair = {}, (topic, 0)
+    events, topic_partition = {}, (topic, 0)
     async with (
         asyncio.timeout(WAIT_SECONDS),
         Consumer(cluster.bootstrap, policy=PATIENT) as consumer,
     ):
-        consumer.assign([pair], start="earliest")
-        await consumer.seek(pair, start)
-        (end,) = (await consumer.end_offsets([pair])).values()
-        while await consumer.position(pair) < end:
+        consumer.assign([topic_partition], start="earliest")
+        await consumer.seek(topic_partition, start)
+        (end,) = (await consumer.end_offsets([topic_partition])).values()
+        while await consumer.position(topic_partition) < end:
             for records in (await consumer.getmany(timeout_ms=100)).values():
                 events |= native_events(records)
     return events

@@ -46,7 +46,7 @@ class Reader:
         return await consumer.__aenter__()
 
     def note(self, what: str, pairs: list[TopicPartition]) -> None:
-        self.diary.append((what, sorted(pair.partition for pair in pairs)))
+        self.diary.append((what, sorted(topic_partition.partition for topic_partition in pairs)))
 
     def complete(self, work: Any) -> Any:
         """The result of a call, in this process."""
@@ -54,7 +54,9 @@ class Reader:
 
     @property
     def owned(self) -> list[int]:
-        return sorted(pair.partition for pair in self.consumer.membership.assigned)
+        return sorted(
+            topic_partition.partition for topic_partition in self.consumer.membership.assigned
+        )
 
     def wait_for(self, *partitions: int) -> None:
         """Until it owns exactly these."""
@@ -101,14 +103,17 @@ class Reader:
             assert record is not None
             yield record
 
-    async def resume(self, pair: TopicPartition) -> None:
-        self.consumer.resume(pair)
+    async def resume(self, topic_partition: TopicPartition) -> None:
+        self.consumer.resume(topic_partition)
 
     def lag_of(self) -> dict[int, int]:
         """By partition."""
 
         async def work() -> dict[int, int]:
-            return {pair.partition: lag for pair, lag in self.consumer.lag().items()}
+            return {
+                topic_partition.partition: lag
+                for topic_partition, lag in self.consumer.lag().items()
+            }
 
         return self.complete(work())  # type: ignore[no-any-return]
 
@@ -120,7 +125,11 @@ class Reader:
         """Offsets of the group, by partition of the topic `orders`."""
         pairs = [TopicPartition("orders", number) for number in range(4)]
         found = self.complete(self.consumer.committed(pairs))
-        return {pair.partition: at.offset for pair, at in found.items() if at is not None}
+        return {
+            topic_partition.partition: at.offset
+            for topic_partition, at in found.items()
+            if at is not None
+        }
 
     def close(self, **options: Any) -> None:
         self.complete(self.consumer.close(**options))

@@ -103,7 +103,7 @@ class ErasureService:
             error_message = "a partition is listed twice"
             raise StreamlogError(Reason.INVALID_REQUEST, error_message, {"field": "partitions"})
 
-        async def fill(partition: LocalPartition, result: pb.ErasureOrdered) -> None:
+        async def order_erasure(partition: LocalPartition, result: pb.ErasureOrdered) -> None:
             async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):
                 # A leader that is cut off must not keep an order that could commit much later.
                 await partition.last_offset()
@@ -123,13 +123,13 @@ class ErasureService:
                 },
             )
 
-        async def one(partition_number: int) -> pb.ErasureOrdered:
+        async def order_if_leader(partition_number: int) -> pb.ErasureOrdered:
             empty_result = pb.ErasureOrdered(topic_id=request.topic_id, partition=partition_number)
             return await answer_from_local_leader(
-                self._data_plane.partitions.for_call(call), empty_result, fill
+                self._data_plane.partitions.for_call(call), empty_result, order_erasure
             )
 
-        results = await answer_each_in_order("partitions", request.partitions, one)
+        results = await answer_each_in_order("partitions", request.partitions, order_if_leader)
         await self._erasure_recorder.record(request.topic, request.topic_id, keys, before_offsets)
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 

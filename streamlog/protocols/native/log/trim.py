@@ -39,7 +39,7 @@ async def trim_partitions(
     Raises INVALID_REQUEST if the request lists no partitions or too many.
     """
 
-    async def one(trim: Trim) -> Trimmed:
+    async def trim_if_leader(trim: Trim) -> Trimmed:
         empty_result = Trimmed(topic_id=trim.topic_id, partition=trim.partition)
         topic = view.topic_by_id(trim.topic_id)
         try:
@@ -55,7 +55,7 @@ async def trim_partitions(
             partial(_trim_partition, trim.before_offset, is_exact, timeout_ms / 1_000),
         )
 
-    results = await answer_each_in_order("trims", request.trims, one)
+    results = await answer_each_in_order("trims", request.trims, trim_if_leader)
     return log_service_pb2.TrimPartitionsResponse(results=results)
 
 

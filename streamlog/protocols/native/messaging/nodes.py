@@ -93,7 +93,7 @@ class ClusterInspector:
             )
             states_by_node.setdefault(states[-1].node_id, {})[name] = states[-1]
 
-        async def fill(node_id: int) -> None:
+        async def fetch_summaries_from_node(node_id: int) -> None:
             response = await self._inspect_node(
                 node_id, InspectRequest(queues=list(states_by_node[node_id]))
             )
@@ -104,7 +104,7 @@ class ClusterInspector:
             for index, state in enumerate(states_by_node[node_id].values()):
                 state.MergeFrom(response.queues[index] if response else no_host_summary)
 
-        await asyncio.gather(*map(fill, states_by_node))
+        await asyncio.gather(*map(fetch_summaries_from_node, states_by_node))
         return states
 
     def _coordinator_node_id(self, name: str) -> int:

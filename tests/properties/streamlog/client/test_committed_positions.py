@@ -64,8 +64,8 @@ class Log:
         self.states: dict[TopicPartition, State] = {}
         self.turn = 0
 
-    def state_of(self, pair: TopicPartition) -> State | None:
-        return self.states.get(pair)
+    def state_of(self, topic_partition: TopicPartition) -> State | None:
+        return self.states.get(topic_partition)
 
     def peek_batch(self) -> tuple[State, None] | None:
         held = list(self.states.values())
@@ -161,19 +161,21 @@ class CommittedPositions(RuleBasedStateMachine):
         self.epoch += 1
         self.member.on_join_sent(0)
         told = pb.MemberAssignment(member_epoch=self.epoch)
-        for pair in PAIRS:
-            hold = self.member.owned_by_name.get(pair)
-            grant = self.epoch if pair in committed or hold is None else hold.grant_epoch
-            told.assigned.add(topic_id=7, topic="t", partition=pair.partition, grant_epoch=grant)
+        for topic_partition in PAIRS:
+            hold = self.member.owned_by_name.get(topic_partition)
+            grant = self.epoch if topic_partition in committed or hold is None else hold.grant_epoch
+            told.assigned.add(
+                topic_id=7, topic="t", partition=topic_partition.partition, grant_epoch=grant
+            )
         self.member.apply_assignment(told, 0)
-        for pair, offset in committed.items():
+        for topic_partition, offset in committed.items():
             begin = 0 if offset is None else offset
-            self.log.states[pair] = State("t", pair.partition, begin)
-            self.known[pair] = Known(begin, begin, -1 if offset is None else offset)
-            self.progress.start_partition(pair, begin, offset)
+            self.log.states[topic_partition] = State("t", topic_partition.partition, begin)
+            self.known[topic_partition] = Known(begin, begin, -1 if offset is None else offset)
+            self.progress.start_partition(topic_partition, begin, offset)
 
-    def why(self, pair: TopicPartition, offset: int) -> Why:
-        known = self.known[pair]
+    def why(self, topic_partition: TopicPartition, offset: int) -> Why:
+        known = self.known[topic_partition]
         confirms = 0 if self.automatic else min(offset, known.handed)
         return Why(self.automatic, known.moves, confirms)
 
@@ -219,35 +221,35 @@ class CommittedPositions(RuleBasedStateMachine):
                 self.iterator = self.source.iterate() or iter(())
                 record = next(self.iterator)
             else:
-                pair = TopicPartition(record.topic, record.partition)
-                self.known[pair].through = self.known[pair].handed
+                topic_partition = TopicPartition(record.topic, record.partition)
+                self.known[topic_partition].through = self.known[topic_partition].handed
             self.hand([record])
 
         self.do(work)
 
-    @rule(pair=pairs, offset=offsets)
-    def seek(self, pair: TopicPartition, offset: int) -> None:
+    @rule(topic_partition=pairs, offset=offsets)
+    def seek(self, topic_partition: TopicPartition, offset: int) -> None:
         def work() -> None:
             self.source.end_iteration()
-            self.log.states[pair].position = offset
-            self.progress.on_seek(pair)
+            self.log.states[topic_partition].position = offset
+            self.progress.on_seek(topic_partition)
 
         self.do(work)
-        self.known[pair].moves += 1
-        self.known[pair].handed = offset
+        self.known[topic_partition].moves += 1
+        self.known[topic_partition].handed = offset
 
-    @rule(pair=pairs, offset=offsets)
-    def reset(self, pair: TopicPartition, offset: int) -> None:
+    @rule(topic_partition=pairs, offset=offsets)
+    def reset(self, topic_partition: TopicPartition, offset: int) -> None:
         """By a policy: the position was not in the log."""
 
         def work() -> None:
             self.source.end_iteration()
-            self.log.states[pair].position = offset
-            self.progress.start_partition(pair, offset, None)
+            self.log.states[topic_partition].position = offset
+            self.progress.start_partition(topic_partition, offset, None)
 
-        in_hand = self.progress.has_records_in_process(pair)
+        in_hand = self.progress.has_records_in_process(topic_partition)
         self.do(work)
-        known = self.known[pair]
+        known = self.known[topic_partition]
         known.moves, known.handed = known.moves + 1, offset
         if not in_hand:
             known.through = offset
@@ -256,9 +258,9 @@ class CommittedPositions(RuleBasedStateMachine):
     def commit_all(self) -> None:
         self.do(lambda: self.committing.commit_nowait(None, lambda *_: None))
 
-    @rule(pair=pairs, offset=offsets)
-    def commit_one(self, pair: TopicPartition, offset: int) -> None:
-        chosen = {pair: OffsetAndMetadata(offset)}
+    @rule(topic_partition=pairs, offset=offsets)
+    def commit_one(self, topic_partition: TopicPartition, offset: int) -> None:
+        chosen = {topic_partition: OffsetAndMetadata(offset)}
         self.do(lambda: self.committing.commit_nowait(chosen, lambda *_: None))
 
     # By itself.
@@ -266,8 +268,10 @@ class CommittedPositions(RuleBasedStateMachine):
     @rule()
     def commit_automatically(self) -> None:
         offered = self.progress.unsent_offsets(PAIRS)
-        for pair, offset in offered.items():
-            assert offset <= next_record(self.known[pair].through), "records in hand are committed"
+        for topic_partition, offset in offered.items():
+            assert offset <= next_record(self.known[topic_partition].through), (
+                "records in hand are committed"
+            )
         self.automatic = True
         self.do(lambda: self.committing.commit_processed(PAIRS))
         self.automatic = False
@@ -301,25 +305,28 @@ class CommittedPositions(RuleBasedStateMachine):
             if known.moves == why.moves:
                 known.through = max(known.through, why.confirms)
 
-    @rule(pair=pairs)
-    def lose(self, pair: TopicPartition) -> None:
+    @rule(topic_partition=pairs)
+    def lose(self, topic_partition: TopicPartition) -> None:
         """It is given to another one, and back; commits of before are refused."""
         error = ClientError("no", reason=Reason.STALE_MEMBER_EPOCH.name)
 
         def work() -> None:
             self.commits.refuse_all(error)
             self.source.end_iteration()
-            self.source.drop_unreturned_records(pair)
-            self.progress.drop_partition(pair)
-            self.give({pair: max(self.known[pair].stored, 0)})
+            self.source.drop_unreturned_records(topic_partition)
+            self.progress.drop_partition(topic_partition)
+            self.give({topic_partition: max(self.known[topic_partition].stored, 0)})
 
         self.on_the_way = None
         self.do(work)
 
     @invariant()
     def done_is_not_beyond_what_was_handed_out(self) -> None:
-        for pair in PAIRS:
-            done, handed = self.progress.processed_offset(pair), self.progress.returned_offset(pair)
+        for topic_partition in PAIRS:
+            done, handed = (
+                self.progress.processed_offset(topic_partition),
+                self.progress.returned_offset(topic_partition),
+            )
             assert done is not None
             assert handed is not None
             if not self.progress._repositioned_partitions:

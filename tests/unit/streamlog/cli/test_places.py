@@ -112,10 +112,10 @@ class Offsets:
         self, pairs: Sequence[PartitionKey], position: str | int
     ) -> dict[TopicPartition, OffsetAtTime]:
         found = {}
-        for pair in pairs:
-            start, end = self._logs[pair]
+        for topic_partition in pairs:
+            start, end = self._logs[topic_partition]
             at = {"earliest": start, "latest": end}.get(str(position), position)
-            found[TopicPartition(*pair)] = OffsetAtTime(int(at), None)
+            found[TopicPartition(*topic_partition)] = OffsetAtTime(int(at), None)
         return found
 
     async def describe_topic(self, name: str) -> Any:
@@ -138,11 +138,11 @@ def test_the_place_is_looked_up_in_each_log() -> None:
 
     async def main() -> None:
         assert await fetch_log_bounds(ADMIN, list(LOGS)) == LOGS
-        starts = {pair: start for pair, (start, _) in LOGS.items()}
+        starts = {topic_partition: start for topic_partition, (start, _) in LOGS.items()}
         assert (
             await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("start"), LOGS) == starts
         )
-        ends = {pair: end for pair, (_, end) in LOGS.items()}
+        ends = {topic_partition: end for topic_partition, (_, end) in LOGS.items()}
         assert await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("end"), LOGS) == ends
         same = await resolve_position_to_offsets(ADMIN, TARGET, PositionSpec("offset", 57), LOGS)
         assert same == dict.fromkeys(LOGS, 57)

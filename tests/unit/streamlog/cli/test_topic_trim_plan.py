@@ -15,7 +15,11 @@ from streamlog.model.position_specs import PositionSpec
 async def planned(place: PositionSpec, partitions: list[int] | None = None) -> list[int]:
     """Where partitions begin that end at 4, 2 and 7."""
     bounds = {("old", number): each for number, each in enumerate([(0, 4), (1, 2), (0, 7)])}
-    chosen = {pair: bounds[pair] for pair in bounds if not partitions or pair[1] in partitions}
+    chosen = {
+        topic_partition: bounds[topic_partition]
+        for topic_partition in bounds
+        if not partitions or topic_partition[1] in partitions
+    }
     admin: Any = None
     return list(
         (

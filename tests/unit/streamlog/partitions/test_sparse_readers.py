@@ -122,7 +122,7 @@ def client_of(world):
 def test_a_bounded_reader_does_not_wait_at_the_last_holes(world):
     """The last records are found in about twenty steps, and each would wait for a poll's timeout."""
     stored = world.store([2, 3, 7], 10) | world.store([], FAR)
-    client, pair = client_of(world), TopicPartition("t", 0)
+    client, topic_partition = client_of(world), TopicPartition("t", 0)
 
     async def reading():
         await client.admin().describe_topic("t")
@@ -130,9 +130,9 @@ def test_a_bounded_reader_does_not_wait_at_the_last_holes(world):
         assert [each async for each in client.read("t", start=max(stored) + 1)] == []
         assert world.loop.time() - began_s < POLL_MS / 1_000
         async with client.consumer() as consumer:
-            assert await find_last_records_start(consumer, {pair: (0, world.end)}, 2) == {
-                pair: list(stored)[1]
-            }
+            assert await find_last_records_start(
+                consumer, {topic_partition: (0, world.end)}, 2
+            ) == {topic_partition: list(stored)[1]}
         assert world.loop.time() - began_s < 4 * POLL_MS / 1_000
         await client.close(0)
 

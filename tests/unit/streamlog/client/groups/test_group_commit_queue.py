@@ -24,8 +24,11 @@ class Queue:
     def add(self, name: str, offsets: dict[TopicPartition, int], **options: int) -> PendingCommit:
         return self.commits.add(
             options.get("epoch", 1),
-            {IDS[pair]: OffsetAndMetadata(at) for pair, at in offsets.items()},
-            {IDS[pair]: pair for pair in offsets},
+            {
+                IDS[topic_partition]: OffsetAndMetadata(at)
+                for topic_partition, at in offsets.items()
+            },
+            {IDS[topic_partition]: topic_partition for topic_partition in offsets},
             lambda error: self.told.append((name, "" if error is None else error.reason)),
             merges=bool(options.get("merges")),
         )
@@ -118,7 +121,7 @@ def test_a_refusal_names_its_partitions() -> None:
     """Those that the coordinator named, else all of the commit."""
     errors: list[ClientError | None] = []
     queue = OffsetCommitQueue()
-    names = {IDS[pair]: pair for pair in (A, B)}
+    names = {IDS[topic_partition]: topic_partition for topic_partition in (A, B)}
     positions = {key: OffsetAndMetadata(1) for key in names}
     for metadata in ({"partitions": "7/1,8/0"}, {}):
         queue.add(1, positions, names, errors.append, merges=False)

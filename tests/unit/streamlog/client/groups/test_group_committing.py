@@ -39,8 +39,8 @@ class Part:
         self.member.apply_assignment(assignment, 0)
         self.commits = OffsetCommitQueue()
         self.progress = ConsumerProgress(cast("Any", None), lambda: True)
-        for pair in PAIRS:
-            self.progress.start_partition(pair, 5, None)
+        for topic_partition in PAIRS:
+            self.progress.start_partition(topic_partition, 5, None)
         nothing = cast("Any", None)
         self.committing = ConsumerCommitter(
             "g",

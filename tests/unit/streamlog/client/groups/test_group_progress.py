@@ -24,11 +24,11 @@ class Source:
     iterated: dict[TopicPartition, int] = field(default_factory=dict)
     left_to_iterate: int = 0
 
-    def position_of(self, pair: TopicPartition) -> int | None:
-        return self.positions.get(pair)
+    def position_of(self, topic_partition: TopicPartition) -> int | None:
+        return self.positions.get(topic_partition)
 
-    def last_iterated_offset(self, pair: TopicPartition) -> int | None:
-        return self.iterated.get(pair)
+    def last_iterated_offset(self, topic_partition: TopicPartition) -> int | None:
+        return self.iterated.get(topic_partition)
 
 
 @pytest.fixture
@@ -167,10 +167,14 @@ async def test_what_is_remembered_of_lost_partitions_is_bounded(
     """The oldest goes first."""
     monkeypatch.setattr(module, "READ_BEFORE_LOSS_MAX", 2)
     pairs = [TopicPartition("t", number) for number in range(3)]
-    for pair in pairs:
-        progress.on_records_returned(pair)
-        progress.drop_partition(pair)
-    assert [progress.was_read_before_loss(pair) for pair in pairs] == [False, True, True]
+    for topic_partition in pairs:
+        progress.on_records_returned(topic_partition)
+        progress.drop_partition(topic_partition)
+    assert [progress.was_read_before_loss(topic_partition) for topic_partition in pairs] == [
+        False,
+        True,
+        True,
+    ]
 
 
 async def test_a_commit_of_unknown_outcome_is_not_put_back(

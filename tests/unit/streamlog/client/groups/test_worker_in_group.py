@@ -43,7 +43,9 @@ class Working:
         """Up to the ends of all partitions, as the group knows it."""
         pairs = [("orders", number) for number in ALL]
         ends = self.reader.complete(self.reader.consumer.end_offsets(pairs))
-        return self.reader.committed() == {pair.partition: end for pair, end in ends.items()}
+        return self.reader.committed() == {
+            topic_partition.partition: end for topic_partition, end in ends.items()
+        }
 
     def stop(self) -> None:
         """As the last thing."""

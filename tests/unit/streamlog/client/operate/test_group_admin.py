@@ -291,7 +291,7 @@ def test_what_can_not_be_set_is_refused_with_the_range(desk: Desk) -> None:
     with pytest.raises(ValueError, match="offsets is empty"):
         desk.ask(lambda admin: admin.reset_group_offsets(GROUP, {}))
     offsets = desk.ask(lambda admin: admin.group_offsets(GROUP))
-    assert {pair: each.offset for pair, each in offsets.items()} == {at(0): 0}
+    assert {topic_partition: each.offset for topic_partition, each in offsets.items()} == {at(0): 0}
 
 
 @ON_ONE_NODE

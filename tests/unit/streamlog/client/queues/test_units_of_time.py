@@ -60,15 +60,15 @@ async def test_a_timedelta_is_refused_where_it_would_mean_something_else(world):
 )
 @simulated
 async def test_a_time_in_another_unit_is_refused(world, unit, time):
-    pair, words = ("orders", 0), rf"looks like Unix {unit}.*\({NOW_S}000\)"
+    topic_partition, words = ("orders", 0), rf"looks like Unix {unit}.*\({NOW_S}000\)"
     async with world.root.producer() as producer, world.root.consumer() as consumer:
-        consumer.assign([pair])
+        consumer.assign([topic_partition])
         await producer.send("orders", b"known")
         calls = [
             producer.send("orders", b"x", expires_at_ms=time),
-            consumer.seek_to_time({pair: time}),
-            consumer.offsets_for_times({pair: time}),
-            world.admin.list_offsets([pair], time),
+            consumer.seek_to_time({topic_partition: time}),
+            consumer.offsets_for_times({topic_partition: time}),
+            world.admin.list_offsets([topic_partition], time),
             world.admin.create_api_key("alice", expires_at_ms=time),
         ]
         if unit != "seconds":

@@ -41,70 +41,76 @@ class FakeCluster:
         self.positions: dict[TopicPartition, int] = {}
         self.paused: dict[TopicPartition, None] = {}
 
-    def end(self, pair: TopicPartition) -> int:
-        return max([self.starts[pair], *[offset + 1 for offset in self.logs[pair]]])
+    def end(self, topic_partition: TopicPartition) -> int:
+        return max(
+            [self.starts[topic_partition], *[offset + 1 for offset in self.logs[topic_partition]]]
+        )
 
     async def list_offsets(
         self, pairs: Iterable[tuple[str, int]], place: str | int
     ) -> Mapping[Any, OffsetAtTime]:
         found = {}
-        for pair in [TopicPartition(*pair) for pair in pairs]:
-            at = self.starts[pair] if place == "earliest" else self.end(pair)
+        for topic_partition in [TopicPartition(*topic_partition) for topic_partition in pairs]:
+            at = self.starts[topic_partition] if place == "earliest" else self.end(topic_partition)
             if isinstance(place, int):
-                at = min([o for o in self.logs[pair] if o * 10 >= place] or [at])
-            found[pair] = OffsetAtTime(at, 0)
+                at = min([o for o in self.logs[topic_partition] if o * 10 >= place] or [at])
+            found[topic_partition] = OffsetAtTime(at, 0)
         return found
 
     def assign(self, pairs: Iterable[tuple[str, int]], *, start: str = "earliest") -> None:
         assert start == "earliest"
         kept = self.positions
         self.positions = {
-            pair: kept.get(pair, self.starts[pair])
-            for pair in [TopicPartition(*pair) for pair in pairs]
+            topic_partition: kept.get(topic_partition, self.starts[topic_partition])
+            for topic_partition in [TopicPartition(*topic_partition) for topic_partition in pairs]
         }
 
     @property
     def assignment(self) -> list[TopicPartition]:
         return list(self.positions)
 
-    def pause(self, pair: TopicPartition) -> None:
-        self.paused[pair] = None
+    def pause(self, topic_partition: TopicPartition) -> None:
+        self.paused[topic_partition] = None
 
     def resume(self, *pairs: TopicPartition) -> None:
-        for pair in pairs:
-            self.paused.pop(pair, None)
+        for topic_partition in pairs:
+            self.paused.pop(topic_partition, None)
 
-    async def seek(self, pair: TopicPartition, offset: int) -> None:
-        self.positions[pair] = offset
+    async def seek(self, topic_partition: TopicPartition, offset: int) -> None:
+        self.positions[topic_partition] = offset
 
-    async def position(self, pair: TopicPartition) -> int:
-        return self.positions[pair]
+    async def position(self, topic_partition: TopicPartition) -> int:
+        return self.positions[topic_partition]
 
     async def getmany(
         self, *, max_records: int, timeout_ms: float
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
         polled: dict[TopicPartition, list[ConsumerRecord]] = {}
         left = min(max_records, self.batch)
-        for pair, offsets in self.logs.items():
-            if pair not in self.positions or pair in self.paused:
+        for topic_partition, offsets in self.logs.items():
+            if topic_partition not in self.positions or topic_partition in self.paused:
                 continue
-            found = [offset for offset in offsets if offset >= self.positions[pair]]
+            found = [offset for offset in offsets if offset >= self.positions[topic_partition]]
             if found and left:
                 found = found[:left]
                 left -= len(found)
-                self.positions[pair] = found[-1] + 1
-                polled[pair] = [
-                    ConsumerRecord(pair.topic, pair.partition, o, o * 10, None, b"", ())
+                self.positions[topic_partition] = found[-1] + 1
+                polled[topic_partition] = [
+                    ConsumerRecord(
+                        topic_partition.topic, topic_partition.partition, o, o * 10, None, b"", ()
+                    )
                     for o in found
                 ]
             elif not found:
-                self.positions[pair] = self.end(pair)  # what is left are control batches
-        for pair in self.logs:
-            self.logs[pair].append(self.end(pair))
+                self.positions[topic_partition] = self.end(
+                    topic_partition
+                )  # what is left are control batches
+        for topic_partition in self.logs:
+            self.logs[topic_partition].append(self.end(topic_partition))
         return polled
 
     async def describe_topic(self, topic: str) -> TopicDescription:
-        pairs = [pair for pair in self.logs if pair.topic == topic]
+        pairs = [topic_partition for topic_partition in self.logs if topic_partition.topic == topic]
         return TopicDescription(
             topic, 1, tuple(PartitionDescription(p.partition, 1, 1, (1,), 1) for p in pairs)
         )
@@ -149,11 +155,13 @@ async def test_ranges(logs: list[list[int]], start: str, until: str, batch: int)
     """Every record of the range is printed once, in order, and none behind its end, although
     more are written meanwhile."""
     pairs = {TopicPartition("t", n): log for n, log in enumerate(logs)}
-    starts = {pair: min(log, default=3) for pair, log in pairs.items()}
-    cluster = FakeCluster({pair: list(log) for pair, log in pairs.items()}, starts, batch)
+    starts = {topic_partition: min(log, default=3) for topic_partition, log in pairs.items()}
+    cluster = FakeCluster(
+        {topic_partition: list(log) for topic_partition, log in pairs.items()}, starts, batch
+    )
     expected = []
-    for pair, log in pairs.items():
-        low, high = starts[pair], cluster.end(pair)
+    for topic_partition, log in pairs.items():
+        low, high = starts[topic_partition], cluster.end(topic_partition)
         first = {
             "start": low,
             "end": high,
@@ -165,7 +173,7 @@ async def test_ranges(logs: list[list[int]], start: str, until: str, batch: int)
         elif first is None:
             first = int(start)
         last = high if until == "end" else int(until[1:]) // 10
-        expected += [(pair.partition, o) for o in log if first <= o < min(last, high)]
+        expected += [(topic_partition.partition, o) for o in log if first <= o < min(last, high)]
     refused = ""
     try:
         printed = await consume(cluster, f"{start}:{until}")

@@ -60,13 +60,13 @@ class FakeConsumer:
             raise self.refusal
         self.committed.append(self.at)
 
-    async def position(self, pair: TopicPartition) -> int:
-        if pair != PAIR:
+    async def position(self, topic_partition: TopicPartition) -> int:
+        if topic_partition != PAIR:
             raise ValueError("not assigned")
         return self.at
 
     async def end_offsets(self, pairs: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        return {pair: self.ends[pair] for pair in pairs}
+        return {topic_partition: self.ends[topic_partition] for topic_partition in pairs}
 
 
 class Full(io.BytesIO):

@@ -70,11 +70,21 @@ class DeliveryBuilder:
         """The number of messages so far that were closed because they could not be delivered."""
 
     async def load_messages(
-        self, leases: Sequence[RowLease], partition_filter: PartitionFilter = None
+        self,
+        leases: Sequence[RowLease],
+        partition_filter: PartitionFilter = None,
+        *,
+        keeps_order: bool = False,
     ) -> list[DeliveredRun]:
-        """Read and return the messages of these leases. Raises StreamlogError if none can be read."""
+        """Read and return the messages of these leases. Raises StreamlogError if none can be read.
+
+        Messages that cannot be read step aside for a while. With `keeps_order`, they keep their place
+        instead, and the caller must pause before it leases again.
+        """
         previous_dropped_count = self.dropped_count
-        records_by_lease_id = await self._read_records(leases)
+        records_by_lease_id = await self._read_records(
+            leases, 0 if keeps_order else UNREADABLE_DELAY_MS
+        )
         delivered_runs = list[DeliveredRun]()
         for lease in leases:
             if (record_runs := records_by_lease_id.get(lease.id)) is None:
@@ -147,10 +157,12 @@ class DeliveryBuilder:
             )
             self._on_change()
 
-    async def _read_records(self, leases: Iterable[RowLease]) -> dict[int, list[ExistingRecords]]:
+    async def _read_records(
+        self, leases: Iterable[RowLease], unreadable_delay_ms: int
+    ) -> dict[int, list[ExistingRecords]]:
         """Read the records of leased messages, and return them by the first message id of each lease.
 
-        Leases in an unreadable partition are released, so that they do not delay the others. A lease
+        Leases in an unreadable partition are released with `unreadable_delay_ms`. A lease
         whose last message has left the queue meanwhile is released too, because its offset may have
         been reused.
         """
@@ -179,7 +191,7 @@ class DeliveryBuilder:
                 )
             except StreamlogError as error:
                 failure = error
-                self.release(partition_leases, UNREADABLE_DELAY_MS)
+                self.release(partition_leases, unreadable_delay_ms)
         if failure and not records_by_lease_id:
             raise failure
         return records_by_lease_id

@@ -108,17 +108,20 @@ class LocalWorker(QueueReceiver):
             self._appended_end_offsets.get(partition, 0), self._intake.ends.get(partition, 0)
         )
 
-    async def lease(self, count: int) -> list[DeliveredRun]:
-        """Lease up to `count` of the next messages, skipping any whose records were erased."""
+    async def lease(self, count: int, *, keeps_order: bool) -> list[DeliveredRun]:
+        """Lease up to `count` of the next messages, skipping any whose records were erased.
+
+        With `keeps_order`, no later message overtakes those that cannot be read at the moment.
+        """
         deliveries = self._workers.deliveries
         while True:
             previous_dropped_count = deliveries.dropped_count
             if (
-                delivered_runs := await self._lease_once(count)
+                delivered_runs := await self._lease_once(count, keeps_order=keeps_order)
             ) or deliveries.dropped_count == previous_dropped_count:
                 return delivered_runs
 
-    async def _lease_once(self, count: int) -> list[DeliveredRun]:
+    async def _lease_once(self, count: int, *, keeps_order: bool) -> list[DeliveredRun]:
         self.commits.check_running()
         queue = self._dispatcher
         workers = self._workers
@@ -134,7 +137,7 @@ class LocalWorker(QueueReceiver):
             queue.process_timers(now)
             if leases := queue.lease(count, _LEASE_OPTIONS, now):
                 await self.commits.wait_for_commit()
-        return await workers.deliveries.load_messages(leases)
+        return await workers.deliveries.load_messages(leases, keeps_order=keeps_order)
 
     async def peek(self, count: int) -> list[ExistingRecords]:
         """Return the records of up to `count` messages that `lease` would take next."""

@@ -149,7 +149,8 @@ class NativeQueueStore(MessageStore):
         return True
 
     async def take(self, count: int) -> list[TakenMessage]:
-        return self._to_taken_messages(await self._worker.lease(count))
+        keeps_order = self._own_partition is not None
+        return self._to_taken_messages(await self._worker.lease(count, keeps_order=keeps_order))
 
     def start_session_index(self, wake: Callable[[], None]) -> SessionIndex:
         """Create and return an index of the queue's messages by message session."""

@@ -6,6 +6,7 @@ from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.cluster_version import NEWEST_VERSION
 from streamlog.model.internal_topics import QUEUES_TOPIC
 from streamlog.model.messaging.names import stored_name
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from tests.support.simulated.messaging_world import bodies, numbered
 
 pytestmark = pytest.mark.usefixtures("shared_cluster")
@@ -130,3 +131,24 @@ def test_a_node_that_stops_gracefully_passes_on_its_last_acknowledgements(three,
     three.cluster.stop(three.node(stopping))
     survivor.consume()
     assert bodies(survivor.take(1)) == [b"b"]
+
+
+def test_messages_that_cannot_be_read_for_a_moment_are_not_overtaken(three, monkeypatch):
+    """A read fails while the leader of the queue's topic moves, if the records have left the cache."""
+    (client := three.connect()).queue()
+    client.publish(*numbered(0, 4))
+    topic_access = three.parts(three.host_of("q")).queues.topic_access
+
+    read_records = topic_access.read_records
+
+    async def fail_once(ranges):
+        if sum(each.length for each in ranges) < 2:  # The host only looks at its first message.
+            return await read_records(ranges)
+        monkeypatch.undo()
+        raise leader_unavailable_error("the leader has moved")
+
+    monkeypatch.setattr(topic_access, "read_records", fail_once)
+    client.consume(prefetch=2)
+    client.settle(first_messages := client.take(0.5))
+    assert topic_access.read_records != fail_once
+    assert bodies(first_messages + client.take(2)) == numbered(0, 4)

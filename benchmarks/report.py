@@ -70,7 +70,8 @@ class Results:
         for name, line in rows:
             for goal in line.goals:
                 value = self._ratio(name, goal.beside, line)
-                table.append([line.title, goal.beside or "", _cell(value), *_judge(goal, value)])
+                verdict = _judge(goal, self._extreme_ratios(name, goal.beside, line))
+                table.append([line.title, goal.beside or "", _cell(value), *verdict])
         return [*aligned(table), ""] if table[1:] else []
 
     def to_json(self, conditions: Mapping[str, object]) -> str:
@@ -102,6 +103,14 @@ class Results:
         other = [1.0] if peer is None else self._values(name, peer, line)
         return median(ours) / median(other) if ours and other and median(other) else None
 
+    def _extreme_ratios(self, name: str, peer: str | None, line: Line) -> list[float]:
+        """Return the lowest and the highest ratio that any two rounds give, if there are figures."""
+        ours = self._values(name, self.subject, line)
+        other = [1.0] if peer is None else self._values(name, peer, line)
+        if not (ours and other) or min(other) == 0:
+            return []
+        return [min(ours) / max(other), max(ours) / min(other)]
+
 
 def _by_figure(rounds: Sequence[Figures]) -> dict[str, object]:
     values = {key: [each[key] for each in rounds] for key in rounds[0]}
@@ -125,13 +134,16 @@ def _with_spread(values: Sequence[float]) -> str:
     return f"{figure(middle)} {spread:>4}"
 
 
-def _judge(goal: Goal, value: float | None) -> tuple[str, str]:
+def _judge(goal: Goal, ratios: Sequence[float]) -> tuple[str, str]:
+    """Return the goal's text and its verdict, which is unclear if the ratios lie on both sides."""
     if goal.at_least is not None:
-        text, reached = f"≥ {figure(goal.at_least)}", value is not None and value >= goal.at_least
+        text, reached = f"≥ {figure(goal.at_least)}", [ratio >= goal.at_least for ratio in ratios]
     else:
         assert goal.at_most is not None
-        text, reached = f"≤ {figure(goal.at_most)}", value is not None and value <= goal.at_most
-    return text, "not measured" if value is None else "ok" if reached else "missed"
+        text, reached = f"≤ {figure(goal.at_most)}", [ratio <= goal.at_most for ratio in ratios]
+    if not ratios:
+        return text, "not measured"
+    return text, "ok" if all(reached) else UNCLEAR if any(reached) else "missed"
 
 
 def _cell(value: float | None) -> str:

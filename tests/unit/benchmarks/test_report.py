@@ -38,14 +38,17 @@ def test_a_table_has_no_ratio_where_the_spread_exceeds_the_difference():
 @pytest.mark.parametrize(
     ("goal", "shown"),
     [
-        (Goal("Kafka", at_least=4), "a|Kafka|4|≥ 4|ok"),
+        (Goal("Kafka", at_least=1.9), "a|Kafka|4|≥ 1.9|ok"),
+        (Goal("Kafka", at_least=2), "a|Kafka|4|≥ 2|unclear"),
+        (Goal("Kafka", at_least=4.4), "a|Kafka|4|≥ 4.4|unclear"),
         (Goal("NATS", at_least=1.5), "a|NATS|0.5|≥ 1.5|missed"),
-        (Goal("Kafka", at_most=2), "a|Kafka|4|≤ 2|missed"),
-        (Goal(at_most=3_000), "a|3,000|≤ 3,000|ok"),
+        (Goal("Kafka", at_most=1.9), "a|Kafka|4|≤ 1.9|missed"),
+        (Goal(at_most=3_300), "a|3,000|≤ 3,300|ok"),
+        (Goal(at_most=3_000), "a|3,000|≤ 3,000|unclear"),
         (Goal("RabbitMQ", at_least=4), "a|RabbitMQ|–|≥ 4|not measured"),
     ],
 )
-def test_a_goal_beside_a_peer_is_judged_by_the_ratio_or_not_at_all(goal, shown):
+def test_a_goal_is_reached_or_missed_only_if_all_rounds_agree(goal, shown):
     assert cells(results().goals([("both", Line("a", "x", [goal]))]))[1:] == [shown]
 
 

@@ -1,6 +1,6 @@
 """Measure streamlog beside Kafka, NATS JetStream, RabbitMQ, Mosquitto and Redis on this machine.
 
-Each system except Mosquitto and Redis has three nodes on loopback and a replication factor of 3.
+Each system has three nodes on loopback and a replication factor of 3, unless a row says "one node".
 The systems take turns, and each figure is the median of several rounds.
 Everything that was written is read back and counted.
 """
@@ -93,8 +93,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     add("--queues", action="store_true", help="Run the workloads of queues.")
     add("--amqp", action="store_true", help="Run the workloads of AMQP clients.")
     add("--mqtt", action="store_true", help="Run the workloads of MQTT clients.")
-    add("--redis", action="store_true", help="Run the workload of Redis clients.")
-    add("--nats", action="store_true", help="Run the workload of NATS clients.")
+    add("--redis", action="store_true", help="Run the workloads of Redis clients.")
+    add("--nats", action="store_true", help="Run the workloads of NATS clients.")
     add("--cleaner", action="store_true", help="Run the workloads of the cleaner.")
     add("--transactions", action="store_true", help="Run the workloads of transactions.")
     add("--rounds", type=int, default=ROUNDS, help="Run this many rounds (default %(default)s).")

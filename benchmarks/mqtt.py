@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
+
 from benchmarks.clients.process import Figures, call
+from benchmarks.peers.peer import require
 from benchmarks.platform import Platform
+from benchmarks.processes import output_of, timed_runs
 from benchmarks.system import System, counted
 from benchmarks.workloads import Amounts
 
@@ -12,6 +17,7 @@ DEVICES = 1_000
 PAIRS, WINDOW = 6, 100
 PAUSE_S = 0.005
 KEY = "sensors.#"
+RELAY_SOURCE = Path(__file__).parent / "clients" / "mqtt_relay.go"
 
 
 async def connections(system: System, _: Amounts) -> Figures:
@@ -37,11 +43,26 @@ async def ingest(system: System, amounts: Amounts) -> Figures:
 
 
 async def relay(system: System, amounts: Amounts, *, qos: int) -> Figures:
-    """Measure the latency from a publisher to a subscriber, and then the rate of several pairs."""
-    load = {"qos": qos, "seconds": amounts.amqp_s}
-    times = await _client(system, "latency", pause_s=PAUSE_S, **load)
-    return times | await _client(
-        system, "relay", pairs=PAIRS, window=WINDOW, pids=system.pids(), **load
+    """Measure the rate from several publishers to their subscribers, and then the latency."""
+    program, addresses = system.directory / RELAY_SOURCE.stem, system.mqtt_addresses
+    seconds = amounts.amqp_s / 2
+
+    async def run(**options: object) -> Figures:
+        options |= {"addresses": ",".join(addresses), "qos": qos}
+        flags = [f"-{name}={value}" for name, value in options.items()]
+        figures: Figures = json.loads(await output_of(program.name, [str(program), *flags]))
+        return figures
+
+    if not program.exists():
+        require("go", "Go 1.26 or newer")
+        await output_of("go build", ["go", "build", "-o", str(program), str(RELAY_SOURCE)])
+    await system.settle()
+    rates = await timed_runs(
+        lambda count: run(pairs=PAIRS, window=WINDOW, messages=count), seconds, system.pids()
+    )
+    await system.settle()
+    return rates | await run(
+        pairs=len(addresses), pause=f"{PAUSE_S}s", messages=round(seconds / PAUSE_S)
     )
 
 

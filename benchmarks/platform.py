@@ -6,11 +6,12 @@ import asyncio
 import os
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.system import REPLICAS, System
 from streamlog.client import Admin, compiled
+from streamlog.model.settings.listener_protocols import APIS
 from streamlog.tools.local_cluster import LocalCluster, forget_client_variables
 
 POLL_S = 0.02
@@ -24,6 +25,7 @@ class Platform(System):
     name = "streamlog"
     clients = "platform"
     secure = False
+    protocols: Sequence[str] = ("amqp", "mqtt", "nats", "redis")
     defaults: Mapping[str, str] = {}
     """The nodes get these environment variables."""
 
@@ -35,7 +37,7 @@ class Platform(System):
             nodes,
             secure=self.secure,
             kafka=True,
-            protocols=["amqp", "mqtt", "nats", "redis"],
+            protocols=self.protocols,
             defaults=self.defaults,
         )
         self.bootstrap = self._cluster.bootstrap
@@ -99,6 +101,16 @@ class Platform(System):
         for path in self.directory.glob("node-*/**/*.segment"):
             with path.open("rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+class SingleNode(Platform):
+    """This system is one node with a listener for every protocol. Its workloads do the warm-up."""
+
+    clients = ""
+    protocols = tuple(api.name for api in APIS)
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, min(nodes, 1))
 
 
 async def _await_leaders(admin: Admin, topic: str, without: int = 0) -> None:

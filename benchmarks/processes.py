@@ -7,13 +7,15 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any, NoReturn
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+PROBE_RECORDS = 1_000
+WARM_UP_S = 0.5
 
 
 def run_and_exit(main: Coroutine[Any, Any, int]) -> NoReturn:
@@ -67,6 +69,33 @@ def stopwatch(pids: Sequence[int]) -> Callable[[int], dict[str, float]]:
         "client_cpu_us": (time.process_time() - cpu) / records * 1e6,
         "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / records * 1e6,
     }
+
+
+async def timed_runs(
+    send: Callable[[int], Awaitable[dict[str, float]]], seconds: float, pids: Sequence[int]
+) -> dict[str, float]:
+    """Run a load generator that takes a count of records, so that its last run takes about `seconds`.
+
+    `send` runs it in child processes, and returns at least "records_per_s". A probe and a warm-up
+    come first, and each rate gives the next count. "records" is the sum of all three runs.
+    """
+    records, untimed_records = PROBE_RECORDS, 0
+    for next_run_s in WARM_UP_S, seconds:
+        rate = (await send(records))["records_per_s"]
+        untimed_records += records
+        records = max(PROBE_RECORDS, round(rate * next_run_s))
+    nodes_cpu, clients_cpu = cpu_seconds(pids), _children_cpu_seconds()
+    return await send(records) | {
+        "client_cpu_us": (_children_cpu_seconds() - clients_cpu) / records * 1e6,
+        "nodes_cpu_us": (cpu_seconds(pids) - nodes_cpu) / records * 1e6,
+        "records": untimed_records + records,
+    }
+
+
+def _children_cpu_seconds() -> float:
+    """Return the CPU time of the child processes that have ended."""
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 def resident_mb(pid: int) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from benchmarks import (
@@ -21,10 +22,10 @@ from benchmarks.groups.kafka import CLASSIC, NEW, NEW_FASTEST, Variant
 from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.mosquitto import Mosquitto
-from benchmarks.peers.nats import CoreNats, Nats
+from benchmarks.peers.nats import CoreNats, Nats, SingleNats
 from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
 from benchmarks.peers.redis import Redis
-from benchmarks.platform import Platform
+from benchmarks.platform import Platform, SingleNode
 from benchmarks.report import Goal, Line
 from benchmarks.rounds import Side, Workload
 
@@ -33,7 +34,7 @@ STREAMLOG, KAFKA, NATS, RABBITMQ = (
 )
 KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
 MOSQUITTO, RABBITMQ_MQTT = (Side(kind.name, kind) for kind in (Mosquitto, RabbitMqWithMqtt))
-REDIS = Side(Redis.name, Redis)
+REDIS, ONE_NODE = (Side(kind.name, kind) for kind in (Redis, SingleNode))
 P99 = Line("  p99 [ms]", "p99_ms")
 
 
@@ -354,6 +355,15 @@ OTHERS = {
         (STREAMLOG,),
         (KAFKA, NATS, RABBITMQ),
     ),
+    "idle-memory": Workload(
+        workloads.idle,
+        [
+            Line("memory of an idle node with all listeners [MB]", "mb", _at_most(100)),
+            Line("  its CPU [% of a core]", "rest_percent"),
+        ],
+        (ONE_NODE,),
+        needs_new_cluster=True,
+    ),
     "costs": Workload(
         workloads.costs,
         [
@@ -400,6 +410,23 @@ OTHERS = {
     ),
 }
 
+
+def _relay(qos: int, nodes: str, sides: Sequence[Side]) -> Workload:
+    title, has_goals = f"QoS {qos}, {nodes}", MOSQUITTO in sides and qos < 2
+    rate_goals = _at_least(1, MOSQUITTO) if has_goals else []
+    latency_goals = _at_most(2, MOSQUITTO) if has_goals else []
+    return Workload(
+        partial(mqtt.relay, qos=qos),
+        [
+            Line(f"{title}: to subscribers [messages/s]", "records_per_s", rate_goals),
+            *_cpu(),
+            Line(f"{title}: one at a time, p50 [ms]", "p50_ms", latency_goals),
+            P99,
+        ],
+        sides,
+    )
+
+
 MQTT = {
     "mqtt-ingest": Workload(
         mqtt.ingest,
@@ -414,18 +441,10 @@ MQTT = {
         (STREAMLOG, RABBITMQ_MQTT),
     ),
     **{
-        f"mqtt-qos-{qos}": Workload(
-            partial(mqtt.relay, qos=qos),
-            [
-                Line(f"QoS {qos} to subscribers [messages/s]", "records_per_s"),
-                *_cpu(),
-                Line(f"QoS {qos}, one at a time, p50 [ms]", "p50_ms"),
-                P99,
-            ],
-            (STREAMLOG, MOSQUITTO),
-        )
+        f"mqtt-one-node-qos-{qos}": _relay(qos, "one node", (ONE_NODE, MOSQUITTO))
         for qos in range(3)
     },
+    **{f"mqtt-qos-{qos}": _relay(qos, "three nodes", (STREAMLOG,)) for qos in range(3)},
     "mqtt-connections": Workload(
         mqtt.connections,
         [
@@ -440,19 +459,28 @@ MQTT = {
         needs_new_cluster=True,
     ),
 }
+
+
+def _xadd(nodes: str, sides: Sequence[Side], goal: float | None = None) -> Workload:
+    title = f"XADD from {redis.CLIENTS} clients, {nodes} [entries/s]"
+    lines = [Line(title, "records_per_s", _at_least(goal, REDIS)), *_cpu()]
+    return Workload(redis.streams, lines, sides)
+
+
+def _requests(nodes: str, sides: Sequence[Side], goals: Sequence[Goal] = ()) -> Workload:
+    title = f"request and reply, {nodes}, p50 [ms]"
+    return Workload(nats.requests, [Line(title, "p50_ms", goals), P99, _cpu()[1]], sides)
+
+
 REDIS_CLIENTS = {
-    "redis-streams": Workload(
-        redis.streams,
-        [Line(f"XADD from {redis.CLIENTS} clients [entries/s]", "records_per_s"), *_cpu()],
-        (STREAMLOG, REDIS),
-    ),
+    "redis-one-node": _xadd("one node", (ONE_NODE, REDIS), goal=0.7),
+    "redis-streams": _xadd("three nodes", (STREAMLOG,)),
 }
 NATS_CLIENTS = {
-    "nats-requests": Workload(
-        nats.requests,
-        [Line("request and reply, p50 [ms]", "p50_ms"), P99, *_cpu()],
-        (STREAMLOG, Side(CoreNats.name, CoreNats)),
+    "nats-one-node": _requests(
+        "one node", (ONE_NODE, Side(NATS.name, SingleNats)), _at_most(1.5, NATS)
     ),
+    "nats-requests": _requests("three nodes", (STREAMLOG, Side(NATS.name, CoreNats))),
 }
 TABLES = {
     "Kafka's clients on both sides": KAFKA_CLIENTS,
@@ -471,5 +499,5 @@ QUICK_RUN = (
     *("confluent-crowd", "confluent-single", "confluent-zstd", "confluent-uncompressed"),
     *("events", "single", "commits"),
     *("queue-50-prefetch-100", "queue-50", "queue-latency"),
-    "memory",
+    *("memory", "idle-memory"),
 )

@@ -20,6 +20,7 @@ BLOB_BYTES = 1_024
 ARROW_RECORDS = 2_000_000
 HISTORY_READERS = 2
 CLIENTS_START_S = 4.0
+IDLE_S = 3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +180,12 @@ async def costs(system: Platform, _: Amounts) -> Figures:
 async def memory(system: System, _: Amounts) -> Figures:
     """Measure the memory of the largest node, after the workloads before this one."""
     return {"mb": system.memory_mb()}
+
+
+async def idle(system: System, _: Amounts) -> Figures:
+    """Measure the CPU use of nodes without clients, and then the memory of the largest."""
+    await system.settle()
+    return {"rest_percent": sum(await system.cores_used(IDLE_S)) * 100, "mb": system.memory_mb()}
 
 
 async def arrow(system: Platform, _: Amounts) -> Figures:

@@ -1,4 +1,4 @@
-"""This client plays many MQTT 3.1.1 devices, for RabbitMQ, Mosquitto and streamlog alike.
+"""This client plays many MQTT 3.1.1 devices, for RabbitMQ and streamlog alike.
 
 It builds its own packets and answers each read with one write, because a client library would cost
 more CPU time than the servers that it measures.
@@ -18,7 +18,6 @@ import uvloop
 
 from benchmarks.clients.process import Figures, main
 from benchmarks.processes import peak_watch, resident_mb, stopwatch
-from benchmarks.summary import percentiles_ms
 
 BODY = bytes(100)
 """With this body every packet has less than 128 bytes, so its length takes one byte."""
@@ -174,31 +173,6 @@ async def ingest(
     return await rate_of(flows, 1, seconds, pids)
 
 
-async def relay(
-    addresses: Sequence[str], qos: int, pairs: int, window: int, seconds: float, pids: Sequence[int]
-) -> Figures:
-    """Send messages from each publisher to its own subscriber, as fast as they arrive."""
-    flows = [Flow(*await new_pair(addresses, number, qos), qos) for number in range(pairs)]
-    return await rate_of(flows, window, seconds, pids)
-
-
-async def latency(addresses: Sequence[str], qos: int, pause_s: float, seconds: float) -> Figures:
-    """Time one message at a time until its PUBLISH arrives, starting from each node in turn."""
-    pairs = cycle([await new_pair(addresses, number, qos) for number in range(len(addresses))])
-    progress, times, timed_from = asyncio.Event(), [], time.perf_counter() + WARM_UP_S
-    while (begin := time.perf_counter()) < timed_from + seconds:
-        writer, reader, topic = next(pairs)
-        reader.on_progress = progress.set
-        writer.sender(topic, qos)(1)
-        while reader.received < writer.sent:
-            progress.clear()
-            await progress.wait()
-        if begin > timed_from:
-            times.append(time.perf_counter() - begin)
-        await asyncio.sleep(pause_s)
-    return percentiles_ms(times)
-
-
 async def hold(addresses: Sequence[str], devices: int, pids: Sequence[int]) -> Figures:
     """Connect all devices to the first node, cut them off, and let them all return at once."""
     names, turns, retries = [f"d{n}" for n in range(devices)], asyncio.Semaphore(AT_ONCE), 0
@@ -233,4 +207,4 @@ async def hold(addresses: Sequence[str], devices: int, pids: Sequence[int]) -> F
 
 
 if __name__ == "__main__":
-    main(ingest, relay, latency, hold, new_loop=uvloop.new_event_loop)
+    main(ingest, hold, new_loop=uvloop.new_event_loop)

@@ -5,21 +5,17 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from functools import partial
 
 import nats
 from nats.aio.msg import Msg
-from nats.errors import NoRespondersError
 
 from benchmarks.clients.one_at_a_time import one_at_a_time
 from benchmarks.clients.process import Figures, main
 from benchmarks.events import chunks, values_of
-from benchmarks.processes import stopwatch
-from benchmarks.summary import percentiles_ms
 
 PATIENCE_S = 20.0
-WARM_UP_S = 0.5
 
 
 async def produce(bootstrap: str, topic: str, records: int, random_bytes: int = 0) -> Figures:
@@ -76,39 +72,6 @@ async def crowd(
         return await one_at_a_time(senders, records, pids)
 
 
-async def request(addresses: Sequence[str], seconds: float, pids: Sequence[int]) -> Figures:
-    """Time requests of 100 bytes, which a responder on another node returns. Nothing is stored."""
-
-    async def echo(message: Msg) -> None:
-        await message.respond(message.data)
-
-    async def round_trips(duration_s: float) -> list[float]:
-        latencies: list[float] = []
-        end = time.perf_counter() + duration_s
-        while (begin := time.perf_counter()) < end:
-            payload = b"%100d" % len(latencies)
-            reply = await requester.request(subject, payload, PATIENCE_S)
-            latencies.append(time.perf_counter() - begin)
-            if reply.data != payload:
-                raise RuntimeError(f"The request {payload!r} got the reply {reply.data!r}.")
-        return latencies
-
-    async with (
-        await nats.connect(addresses[0], allow_reconnect=False) as requester,
-        await nats.connect(addresses[-1], allow_reconnect=False) as responder,
-    ):
-        subject = f"echo.{time.time_ns()}"
-        await responder.subscribe(subject, cb=echo)
-        async with asyncio.timeout(PATIENCE_S):
-            while True:  # The subscription takes a moment to reach the requester's node.
-                with suppress(NoRespondersError):
-                    await round_trips(WARM_UP_S)
-                    break
-        stop = stopwatch(pids)
-        timed = await round_trips(seconds)
-        return stop(len(timed)) | percentiles_ms(timed)
-
-
 async def _leader(bootstrap: str, topic: str) -> str:
     """Return the address of the stream's leader. Any other server would add a hop."""
     addresses = bootstrap.split(",")
@@ -120,4 +83,4 @@ async def _leader(bootstrap: str, topic: str) -> str:
 
 
 if __name__ == "__main__":
-    main(produce, consume, single, crowd, request)
+    main(produce, consume, single, crowd)

@@ -1,10 +1,11 @@
 """This module runs NATS JetStream on loopback, with three replicas and an fsync for every write.
 
-`go install` builds the server once, in about a minute. This version needs Go 1.26.
+`go install` builds the server and the `nats` command once, in a few minutes. They need Go 1.26.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,14 +20,24 @@ from benchmarks.system import REPLICAS
 
 VERSION = "v2.15.0"
 SERVER = CACHE / f"nats-{VERSION}" / "nats-server"
+CLI_VERSION = "v0.5.0"
+CLI = CACHE / f"natscli-{CLI_VERSION}" / "nats"
 
 
 async def install() -> None:
     """Build the server as `SERVER`. Raises RuntimeError."""
-    if not SERVER.exists():
+    await _go_install(f"github.com/nats-io/nats-server/v2@{VERSION}", SERVER)
+
+
+async def install_cli() -> None:
+    """Build the `nats` command as `CLI`. Raises RuntimeError."""
+    await _go_install(f"github.com/nats-io/natscli/nats@{CLI_VERSION}", CLI)
+
+
+async def _go_install(package: str, program: Path) -> None:
+    if not await asyncio.to_thread(program.exists):
         require("go", "Go 1.26 or newer")
-        package = f"github.com/nats-io/nats-server/v2@{VERSION}"
-        await output_of("go install", ["go", "install", package], GOBIN=str(SERVER.parent))
+        await output_of("go install", ["go", "install", package], GOBIN=str(program.parent))
 
 
 class Nats(Peer):
@@ -43,19 +54,20 @@ class Nats(Peer):
         await install()
 
     async def _configure(self, number: int) -> Sequence[str]:
-        settings = {
+        settings: dict[str, object] = {
             "server_name": str(number),
             "listen": self._addresses[number],
             "jetstream": {
                 "store_dir": str(self.directory / f"data{number}"),
                 "sync_interval": "always",
             },
-            "cluster": {
+        }
+        if self.nodes > 1:
+            settings["cluster"] = {
                 "name": "bench",
                 "listen": self._internal_addresses[number],
-                "routes": [f"nats://{each}" for each in self._internal_addresses.values()],
-            },
-        }
+                "routes": [f"nats://{address}" for address in self._internal_addresses.values()],
+            }
         path = self.directory / f"{number}.conf"
         path.write_text(json.dumps(settings, indent=2))
         return [str(SERVER), "--config", str(path)]
@@ -70,7 +82,8 @@ class Nats(Peer):
 
     async def create_topic(self, topic: str, partitions: int) -> None:
         async with await self._connect() as connection:
-            await connection.jetstream().add_stream(name=topic, num_replicas=REPLICAS)
+            replicas = min(REPLICAS, self.nodes)
+            await connection.jetstream().add_stream(name=topic, num_replicas=replicas)
 
     async def delete_topic(self, topic: str) -> None:
         async with await self._connect() as connection:
@@ -91,3 +104,10 @@ class CoreNats(Nats):
     def __init__(self, directory: Path, nodes: int) -> None:
         super().__init__(directory, nodes)
         self.nats_addresses = list(self._addresses.values())
+
+
+class SingleNats(CoreNats):
+    """This system is one server without a cluster."""
+
+    def __init__(self, directory: Path, nodes: int) -> None:
+        super().__init__(directory, min(nodes, 1))

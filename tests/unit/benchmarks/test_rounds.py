@@ -5,6 +5,7 @@ import pytest
 from benchmarks import suite
 from benchmarks.__main__ import choose, parse
 from benchmarks.peers import nats, rabbitmq
+from benchmarks.processes import timed_runs
 from benchmarks.report import Results
 from benchmarks.rounds import Rounds, Side, Workload
 from benchmarks.system import System
@@ -134,6 +135,24 @@ async def test_without_micromamba_an_installed_rabbitmq_is_used(tmp_path, monkey
 def test_the_command_line_selects_the_sides(words, sides):
     (workload,) = choose(parse(words.split())).values()
     assert [each.name for each in workload.sides] == sides
+
+
+def test_the_sides_of_a_workload_have_equally_many_nodes(tmp_path):
+    for name, workload in (suite.MQTT | suite.REDIS_CLIENTS | suite.NATS_CLIENTS).items():
+        node_counts = {side.kind(tmp_path, 3).nodes for side in workload.sides}
+        assert node_counts == {1 if "one-node" in name else 3}, name
+
+
+async def test_a_load_generator_gets_the_count_that_its_last_rate_needs_for_the_time():
+    counts, rates = [], iter([10_000, 20_000, 30_000])
+
+    async def send(count):
+        counts.append(count)
+        return {"records_per_s": next(rates)}
+
+    figures = await timed_runs(send, 4, [])
+    assert counts == [1_000, 5_000, 80_000]
+    assert (figures["records"], figures["records_per_s"]) == (86_000, 30_000)
 
 
 def test_the_quick_run_names_only_workloads_that_exist():

@@ -349,6 +349,11 @@ class ByteStream(Protocol):
     """Whether nothing more is added to `buffer` until `fill` needs it."""
     on_writable: Callable[[], None] | None
     """A callback for when the client has caught up after `write` returned False."""
+    on_input: Callable[[], None] | None
+    """A callback for when bytes were added to `buffer`. It must not raise.
+
+    `fill` does not see the bytes that it consumes, so the handler's task need not wake for them.
+    """
 
     @property
     def unsent_bytes(self) -> int:

@@ -1,7 +1,8 @@
 """This target fuzzes the decoder of the commands of Redis clients.
 
 Valid commands must decode unchanged, both as arrays and inline. Mutated ones must either decode or be
-refused, however the bytes are split, and an error must be exactly one line.
+refused, however the bytes are split, and an error must be exactly one line. What
+`peek_small_command` accepts must decode to the same words.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ def _check(rng: Random) -> str:
     assert _decode(data, rng.randint(1, 50), limits) == ([words, words], "")
     commands, refusal = _decode(data := mutate_bytes(rng, data), 1 << 20, limits)
     assert (commands, refusal) == _decode(data, rng.randint(1, 9), limits)
+    if peeked := resp.peek_small_command(bytearray(data)):
+        assert _decode(data[: peeked[1]], 1 << 20, resp.LIMITS_AFTER_LOGIN) == ([peeked[0]], "")
     for each in filter(None, commands):
         try:
             table.find_command(each)

@@ -51,6 +51,7 @@ class _MessageByteStream:
         self.buffer = bytearray()
         self.received_bytes = 0
         self.on_writable: Callable[[], None] | None = None
+        self.on_input: Callable[[], None] | None = None
         self._send_buffer = bytearray()
         self._sender_wakeup = Wakeup()
         self._wanted_bytes = 0
@@ -82,7 +83,10 @@ class _MessageByteStream:
             while (chunk := await self._stream.receive()) is not None:
                 self.buffer += chunk
                 self.received_bytes += len(chunk)
-                self._data_arrived_wakeup.notify()
+                if self.on_input is not None:
+                    self.on_input()
+                if self.buffer:
+                    self._data_arrived_wakeup.notify()
                 while len(self.buffer) >= self._wanted_bytes + PIECE_BYTES_MAX:
                     self.is_paused = True
                     await self._receiver_wakeup.wait()

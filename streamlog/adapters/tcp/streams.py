@@ -43,6 +43,7 @@ class SocketStream(asyncio.Protocol):
         "call",
         "is_closed",
         "is_paused",
+        "on_input",
         "on_oversized_login",
         "on_proxy_header",
         "on_writable",
@@ -69,6 +70,7 @@ class SocketStream(asyncio.Protocol):
         self.is_closed = False
         self.received_bytes = 0
         self.on_writable: Callable[[], None] | None = None
+        self.on_input: Callable[[], None] | None = None
         self.on_proxy_header: Callable[[], None] | None = None
         """A callback for input that begins with a PROXY header, which also ends the connection."""
         self.on_oversized_login: Callable[[SocketStream], None] | None = None
@@ -161,6 +163,8 @@ class SocketStream(asyncio.Protocol):
             on_large = self.on_oversized_login
             self.on_oversized_login = None
             on_large(self)
+        if self.on_input is not None:
+            self.on_input()
         if len(self.buffer) >= self._wanted_bytes:
             self._data_arrived.notify()
         if len(self.buffer) >= self._wanted_bytes + READ_AHEAD_BYTES and not self.is_paused:

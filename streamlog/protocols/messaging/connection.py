@@ -157,6 +157,26 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         self._received_bytes_at_last_check = -1
         return is_filled
 
+    async def _handle_input_until_stuck(self, handle: Callable[[], object]) -> bool:
+        """Call `handle` as input arrives, until it leaves some. Return False if the connection has ended.
+
+        `handle` consumes the frames that it can carry out without waiting. Waking the connection's task
+        for each of them would cost more than most frames do. An exception ends the connection.
+        """
+
+        def on_input() -> None:
+            try:
+                if self._close_reason is None:
+                    handle()
+            except Exception as error:
+                self.end(self._to_close_reason(error))
+
+        self._stream.on_input = on_input
+        try:
+            return await self._wait_for_bytes(1) and self._close_reason is None
+        finally:
+            self._stream.on_input = None
+
     async def _wait_for_large_frame(self, size: int) -> None:
         """Wait until `size` bytes have arrived, counting them against the memory limits meanwhile.
 
@@ -190,15 +210,16 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
             async with asyncio.timeout(None) as self._cancel_scope:
                 await self._serve()
                 raise HangUp
-        except (MessagingProtocolError, HangUp) as error:
-            self._close_reason = self._close_reason or cast("RefusalT | HangUp", error)
         except Exception as error:
-            self._close_reason = self._close_reason or self._to_protocol_error(
-                to_streamlog_error(error)
-            )
+            self._close_reason = self._close_reason or self._to_close_reason(error)
         finally:
             self._shut_down()
         return str(self._close_reason)
+
+    def _to_close_reason(self, error: Exception) -> RefusalT | HangUp:
+        if isinstance(error, MessagingProtocolError | HangUp):
+            return cast("RefusalT | HangUp", error)
+        return self._to_protocol_error(to_streamlog_error(error))
 
     def _shut_down(self) -> None:
         if self._close_reason is None:  # The task was cancelled.

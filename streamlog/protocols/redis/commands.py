@@ -66,6 +66,12 @@ class RedisCommand:
     """Redis's flags for COMMAND, with spaces between them. `no_auth` and `no_multi` take effect."""
     key_positions: tuple[int, int, int] = (0, 0, 0)
     """The positions of the first and the last key, and the step between keys, for COMMAND."""
+    try_start: Callable[[RedisCommandContext, list[bytes]], bool] | None = None
+    """Begins a command of a pipeline group in place of `run`, if that needs no waiting.
+
+    It raises the same errors as `run`, or calls `reserve_reply` once and returns True, or does nothing and
+    returns False.
+    """
 
 
 class RedisCommandContext(Protocol):
@@ -105,6 +111,9 @@ class RedisCommandContext(Protocol):
         `create` is both the lookup key and the factory that is called on first use. If the object has a
         `close` method, that is called when the session ends.
         """
+
+    def reserve_reply(self) -> Callable[[Reply], None]:
+        """Reserve the next place in the order of replies, and return the function that fills it."""
 
     def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
         """Return a context manager for the wait of a blocking command, such as BLPOP.

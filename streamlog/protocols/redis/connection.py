@@ -1,7 +1,8 @@
 """Runs the connection of a Redis client, and provides the service of the Redis listeners.
 
 Commands begin in order. The replies to consecutive writes of one kind are gathered until the input
-runs out, so that writes which arrive together share their commits.
+runs out, so that writes which arrive together share their commits. A write that need not wait begins as
+its bytes arrive, and its commit sends the reply, so the connection's task sleeps through both.
 
 Invariant: replies are sent in order, and any other command begins only after those writes are done.
 """
@@ -39,6 +40,7 @@ from streamlog.protocols.redis.commands import (
     RedisCommandContext,
     StateT,
 )
+from streamlog.protocols.redis.reserved_replies import ReservedReplies
 from streamlog.protocols.redis.resp import RedisError, Reply
 
 SERVICE: Final = "Redis"
@@ -74,6 +76,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._decoder = resp.RespDecoder()
         self._states: dict[object, object] = {}
         self._pending_replies: list[Reply | DeferredReply] = []
+        self._reserved_replies = ReservedReplies(self._send_reserved_reply)
+        """The replies of the commands that began at once. They come before `_pending_replies`."""
         self._current_pipeline_group = ""
         self._pipelined_argument_bytes = 0
         self._work_since_yield = 0
@@ -101,6 +105,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         limits = resp.LIMITS_BEFORE_LOGIN if self.must_log_in else resp.LIMITS_AFTER_LOGIN
         await self._yield_to_event_loop_if_due()
         while True:
+            while self._start_commands_at_once():
+                await asyncio.sleep(0)
             previous_size_bytes = len(buffer)
             words = self._decoder.take_command(buffer, limits)
             self._work_since_yield += previous_size_bytes - (size_bytes := len(buffer))
@@ -114,11 +120,56 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             ):
                 self.held_memory.reserve(held_bytes)
             try:
-                await self._send_pending_replies()
-                if not await self._wait_for_bytes(size_bytes + 1):
+                if self._pending_replies:
+                    await self._send_pending_replies()
+                if not await (
+                    self._wait_for_bytes(size_bytes + 1)
+                    if size_bytes
+                    else self._handle_input_until_stuck(self._start_commands_at_once)
+                ):
                     raise HangUp
             finally:
                 self.held_memory.release(held_bytes)
+
+    def _start_commands_at_once(self) -> bool:
+        """Begin the commands at the start of the input that have `try_start`, as far as none must wait.
+
+        Return True if it has stopped only because the event loop needs a turn.
+        """
+        session = self._session
+        if (
+            session is None
+            or self._pending_replies
+            or self.subscription_count
+            or not self._decoder.is_between_commands
+            or self.get_or_create_state(MultiCommandQueue).is_open
+        ):
+            return False
+        buffer = self._stream.buffer
+        places = self._reserved_replies.places
+        work = 0
+        while buffer and work < WORK_PER_TURN and (peeked := resp.peek_small_command(buffer)):
+            words, size_bytes = peeked
+            command = table.STARTABLE_COMMANDS.get(words[0])
+            if (
+                command is None
+                or command.try_start is None
+                or len(words) < -command.arity
+                or (places and command.pipeline_group != self._current_pipeline_group)
+                or len(places) >= PENDING_REPLIES_MAX
+                or self._close_reason is not None
+                or not session.flow.may_publish
+            ):
+                break
+            try:
+                if not command.try_start(self, words[1:]):
+                    break
+            except (RedisError, StreamlogError) as error:
+                self.reserve_reply()(RedisError.from_error(error))
+            self._current_pipeline_group = command.pipeline_group
+            del buffer[:size_bytes]
+            work += size_bytes + WORK_PER_COMMAND
+        return work >= WORK_PER_TURN
 
     async def _yield_to_event_loop_if_due(self) -> None:
         self._work_since_yield += WORK_PER_COMMAND
@@ -178,6 +229,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     async def _send_pending_replies(self) -> None:
         """Wait for the pipelined commands to finish, and send their replies in order."""
+        if self._reserved_replies.places:
+            await self._reserved_replies.wait_until_sent()
         pending_replies = self._pending_replies
         self._pending_replies = []
         self._pipelined_argument_bytes = 0
@@ -192,6 +245,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 reply = RedisError.from_error(error)
             if self._close_reason is not None:  # A closed channel does not report refusals.
                 raise HangUp
+            self._send_reply(reply)
+
+    def _send_reserved_reply(self, reply: Reply) -> None:
+        if self._close_reason is None:
             self._send_reply(reply)
 
     def _send_reply(self, reply: Reply) -> None:
@@ -219,6 +276,9 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         if create not in self._states:
             self._states[create] = create(self)
         return cast(StateT, self._states[create])
+
+    def reserve_reply(self) -> Callable[[Reply], None]:
+        return self._reserved_replies.reserve()
 
     @asynccontextmanager
     async def blocking(self, timeout_s: float) -> AsyncIterator[None]:
@@ -345,15 +405,13 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self.details |= {"protocol": "Redis RESP2", "name": ""}
 
     def _close_session(self) -> None:
-        self._release_protocol_state()
+        self._release_session_state()
         session = self._session
         self._session = None
         if session is not None:
             session.close()
 
-    # The base class calls these methods.
-
-    def _release_protocol_state(self) -> None:
+    def _release_session_state(self) -> None:
         self._pending_replies = []
         self._send_pubsub_messages = None
         self.bundle = None
@@ -361,6 +419,12 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         while self._states:
             if close := getattr(self._states.popitem()[1], "close", None):
                 close()
+
+    # The base class calls these methods.
+
+    def _release_protocol_state(self) -> None:
+        self._reserved_replies.close()
+        self._release_session_state()
 
     def _to_protocol_error(self, error: StreamlogError) -> RedisError:
         return RedisError.from_error(error)

@@ -20,7 +20,10 @@ COMMAND_BYTES_MAX: Final = 32 << 20
 INLINE_BYTES_MAX: Final = 16 << 10
 ARGUMENT_OVERHEAD_BYTES: Final = 48
 """Each argument counts as this much memory, besides its content."""
+SMALL_COMMAND_BYTES: Final = 4 << 10
 
+_SMALL_COUNT_LINE: Final = re.compile(rb"\*([1-9]\d?)\r\n")
+_get_length_line: Final = [b"$%d" % size for size in range(SMALL_COMMAND_BYTES)].__getitem__
 _LENGTH_BYTES_MAX: Final = 24
 _LENGTH_LINE: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
 _INLINE_WORD: Final = re.compile(
@@ -120,6 +123,23 @@ LIMITS_AFTER_LOGIN: Final = RedisCommandLimits(
 )
 
 
+def peek_small_command(buffer: bytearray) -> tuple[list[bytes], int] | None:
+    """Return the words and the size of an ordinary command at the start of the buffer, or else None.
+
+    An ordinary command is complete, has at most SMALL_COMMAND_BYTES and 99 words, and has no line end in
+    a word. It is within LIMITS_AFTER_LOGIN, and can be split without a step for each word.
+    """
+    if (count_match := _SMALL_COUNT_LINE.match(buffer)) is None:
+        return None
+    line_count = 2 * int(count_match[1]) + 1
+    data = bytes(buffer[:SMALL_COMMAND_BYTES])
+    lines = data.split(b"\r\n", line_count)
+    words = lines[2::2]
+    if len(lines) <= line_count or lines[1:-1:2] != [*map(_get_length_line, map(len, words))]:
+        return None
+    return words, len(data) - len(lines[-1])
+
+
 class RespDecoder:
     """Parses Redis commands from the start of a buffer. It cannot be used again after an error."""
 
@@ -128,6 +148,11 @@ class RespDecoder:
         self._expected_argument_count = self._searched_bytes = 0
         self.held_bytes = 0
         """The memory of the arguments that were parsed so far for an incomplete command."""
+
+    @property
+    def is_between_commands(self) -> bool:
+        """Whether no part of a command has been taken or searched, so that others may take commands."""
+        return not (self._expected_argument_count or self._searched_bytes)
 
     def take_command(self, buffer: bytearray, limits: RedisCommandLimits) -> list[bytes] | None:
         """Remove the next command from the buffer, and return its name and arguments as a list.

@@ -151,11 +151,10 @@ def _parse_non_negative(option: str, word: bytes) -> int:
     return amount
 
 
-async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | None:
-    (trim, may_create, id_and_fields), key, streams = (
-        _parse_trim_options(words),
-        words[0],
-        client.session.streams,
+def _parse_xadd(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes]]:
+    """Return XADD's trim, whether it may create the stream, and the entry's fields."""
+    trim, may_create, id_and_fields = (
+        (None, True, words[1:]) if words[1] == b"*" else _parse_trim_options(words)
     )
     if id_and_fields and id_and_fields[0] != b"*":
         parse_id(id_and_fields[0].removesuffix(b"-*"))
@@ -164,17 +163,36 @@ async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> Defer
         )
     if len(id_and_fields) < 3 or not len(id_and_fields) % 2:
         raise wrong_arity_error("xadd")
-    if (stream := await find_stream(client, key, "send to")) is None and not may_create:
+    return trim, may_create, id_and_fields[1:]
+
+
+def _xadd_reply(result: EntryId | StreamlogError, *, may_create: bool) -> Reply:
+    if not isinstance(result, StreamlogError):
+        return bytes(result)
+    is_absent = result.reason is Reason.UNKNOWN_TOPIC and not may_create
+    return None if is_absent else RedisError.from_error(result)
+
+
+def _try_start_xadd(client: RedisCommandContext, words: list[bytes]) -> bool:
+    trim, may_create, fields = _parse_xadd(words)
+    streams = client.session.streams
+    if (addition := streams.try_prepare(words[0], fields, trim, may_create=may_create)) is None:
+        return False
+    send_reply = client.reserve_reply()
+    streams.store(addition, lambda result: send_reply(_xadd_reply(result, may_create=may_create)))
+    return True
+
+
+async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | None:
+    trim, may_create, fields = _parse_xadd(words)
+    if (stream := await find_stream(client, words[0], "send to")) is None and not may_create:
         return None
-    pending_add = await streams.add(
-        key, stream, id_and_fields[1:], trim, may_create=may_create, bundle=client.bundle
+    pending_add = await client.session.streams.add(
+        words[0], stream, fields, trim, may_create=may_create, bundle=client.bundle
     )
 
     async def result() -> Reply:
-        if not isinstance(outcome := await pending_add, StreamlogError):
-            return bytes(outcome)
-        is_absent = outcome.reason is Reason.UNKNOWN_TOPIC and not may_create
-        return None if is_absent else RedisError.from_error(outcome)
+        return _xadd_reply(await pending_add, may_create=may_create)
 
     return DeferredReply(result)
 
@@ -337,6 +355,7 @@ COMMANDS: Final = {
         is_transactional=True,
         flags="write",
         key_positions=_SINGLE_KEY_POSITIONS,
+        try_start=_try_start_xadd,
     ),
     "xtrim": RedisCommand(_handle_xtrim, -4, flags="write", key_positions=_SINGLE_KEY_POSITIONS),
     "xdel": RedisCommand(

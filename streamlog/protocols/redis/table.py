@@ -17,6 +17,13 @@ COMMANDS: Final[dict[str, RedisCommand]] = {
     **server.COMMANDS,
     **streams.COMMANDS,
 }
+STARTABLE_COMMANDS: Final = {
+    spelling.encode(): command
+    for name, command in COMMANDS.items()
+    if command.try_start
+    for spelling in (name, name.upper())
+}
+"""The commands that have `try_start`, by their usual spellings. Each takes any number of arguments."""
 _COMMANDS_WITH_SUBCOMMANDS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
 
 

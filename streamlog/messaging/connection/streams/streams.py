@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamlog.cluster.metadata.checks import TOPIC_NAME_CHARACTERS_MAX
 from streamlog.cluster.metadata.state import Topic
@@ -36,6 +36,18 @@ from streamlog.v1.record_pb2 import Record
 
 AUDITED_TRIMS_MAX: Final = 1_000
 """The most streams for which a session remembers that it has audited an XADD with a trim."""
+WRITABLE_STREAMS_MAX: Final = 100
+"""The most streams for which a session remembers that it may add entries."""
+
+
+class CheckedEntry(NamedTuple):
+    """An entry of an XADD that has passed all checks, and may be stored in its stream."""
+
+    stream: TopicStream
+    record: Record
+    trim: StreamTrim | None
+    create: Callable[[], Awaitable[object]] | None
+    """A function that creates the stream again if it has been deleted meanwhile."""
 
 
 class RedisStreams:
@@ -49,6 +61,9 @@ class RedisStreams:
         self._guard = guard
         self._flow = flow
         self._audited_topic_ids: set[int] = set()
+        self._writable_streams: dict[bytes, TopicStream] = {}
+        """Existing streams that the user may add to, as of the metadata's `_checked_offset`."""
+        self._checked_offset = -1
 
     def topic_name(self, key: bytes) -> str:
         """Return the name of a stream's topic, which need not exist."""
@@ -181,8 +196,6 @@ class RedisStreams:
         entry is stored. With a `bundle`, the entry only joins that transaction, and the future
         completes if the transaction commits.
         """
-        guard = self._guard
-        flow = self._flow
         core = self._core
         name = stream_topic_name(self._vhost, key)
         config = writable_config(stream.topic) if stream else TopicConfig()
@@ -191,40 +204,84 @@ class RedisStreams:
             self.check_permission("delete", key)
         stream = stream or await self.create(key)
         topic = stream.topic
-        size_bytes = record.ByteSize()
         if topic.config.validates_schemas:
             await retrying(partial(core.topic_access.check_schemas, topic, [record], "the entry"))
         if trim is not None:
-            stream.check_trim(trim)
-            self._audit_trimming(topic)
-        if not flow.may_publish:
-            await flow.wait_until_may_publish()
+            self._check_and_audit_trim(stream, trim)
+        if not self._flow.may_publish:
+            await self._flow.wait_until_may_publish()
         result_future: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
         create = partial(self.create, key) if may_create else None
+
+        def done(result: AddResult) -> None:
+            with suppress(asyncio.InvalidStateError):  # The connection has ended.
+                result_future.set_result(result)
+
         if bundle:
+            size_bytes = record.ByteSize()
             part = bundle.get_or_add_part(partial(StreamCommitPart, core, stream), topic.topic_id)
-            part.additions.append(
-                PendingAddition(record, size_bytes, trim, create, result_future.set_result)
-            )
+            part.additions.append(PendingAddition(record, size_bytes, trim, create, done))
             part.results.append(result_future)
             bundle.charge(size_bytes)
-            return result_future
+        else:
+            self.store(CheckedEntry(stream, record, trim, create), done)
+        return result_future
+
+    def try_prepare(
+        self, key: bytes, fields: Sequence[bytes], trim: StreamTrim | None, *, may_create: bool
+    ) -> CheckedEntry | None:
+        """Check an entry as `find` and `add` do, or return None if that would have to wait.
+
+        It would if this node does not know the stream, or if the topic validates schemas.
+        """
+        view = self._core.view
+        if self._checked_offset != view.metadata_offset:
+            self._checked_offset = view.metadata_offset
+            self._writable_streams.clear()
+        if (stream := self._writable_streams.get(key)) is None:
+            self.check_permission("send to", key)
+            topic = view.topic(stream_topic_name(self._vhost, key))
+            if topic is None or topic.config.validates_schemas:
+                return None
+            stream = self._as_stream(topic)
+            writable_config(topic)
+            if len(self._writable_streams) >= WRITABLE_STREAMS_MAX:
+                self._writable_streams.clear()
+            self._writable_streams[key] = stream
+        record = _checked_record(stream.topic.name, stream.topic.config, fields)
+        if trim is not None:
+            self.check_permission("delete", key)
+            self._check_and_audit_trim(stream, trim)
+        return CheckedEntry(stream, record, trim, partial(self.create, key) if may_create else None)
+
+    def store(self, entry: CheckedEntry, on_done: Callable[[AddResult], None]) -> None:
+        """Queue an entry, and later call `on_done` with its id or an error.
+
+        `FlowControl.may_publish` must have been true since the entry arrived.
+        """
+        stream, record, trim, create = entry
+        flow = self._flow
+        user = self._guard.user
+        destinations = self._core.destinations
+        size_bytes = record.ByteSize()
         held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
 
         def done(result: AddResult) -> None:
             flow.add_unstored_bytes(-held_bytes)
-            core.destinations.unstored_bytes.release(guard.user, held_bytes)
-            core.destinations.changes.notify_soon()
-            with suppress(asyncio.InvalidStateError):  # The connection has ended.
-                result_future.set_result(result)
+            destinations.unstored_bytes.release(user, held_bytes)
+            destinations.changes.notify_soon()
+            on_done(result)
 
-        guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
+        self._guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         flow.add_unstored_bytes(held_bytes)
-        core.destinations.unstored_bytes.take(guard.user, held_bytes)
-        core.destinations.stream_writer(stream).add(
+        destinations.unstored_bytes.take(user, held_bytes)
+        destinations.stream_writer(stream).add(
             PendingAddition(record, size_bytes, trim, create, done)
         )
-        return result_future
+
+    def _check_and_audit_trim(self, stream: TopicStream, trim: StreamTrim) -> None:
+        stream.check_trim(trim)
+        self._audit_trimming(stream.topic)
 
     def _audit_trimming(self, topic: Topic) -> None:
         """Write an XADD that trims a stream to the audit log, but only once for each stream and session.

@@ -1,6 +1,7 @@
 """This module counts the Python calls that three simulated nodes make for one record or message.
 
-In the case `commits`, the unit is one offset commit. A transaction has one record.
+In the case `commits`, the unit is one offset commit, and for NATS it is a request with its reply. A
+transaction has one record.
 
     python -m benchmarks.calls               # the counts, beside the recorded ones
     python -m benchmarks.calls kafka queue   # the counts of these cases, by function
@@ -31,6 +32,7 @@ from unittest.mock import patch
 from jepsen_like.kafka_wire import batch_of
 from jepsen_like.sim.checks.transactions import Transaction, Write
 from jepsen_like.sim.clients.workload import TOPIC, Client
+from jepsen_like.sim.cluster import SimNode
 from jepsen_like.sim.kafka.client import KafkaClient, expect
 from jepsen_like.sim.kafka.transactional import Requests, TransactionalProducer
 from jepsen_like.sim.options import draw_options
@@ -40,7 +42,7 @@ from jepsen_like.sim.simulation import Simulation
 from replication.ports import ClientStream
 from streamlog.client import Admin, Consumer, Producer, Queue, compiled
 from streamlog.extensions import compiled_frames
-from streamlog.model.settings.address import AMQP, ListenerConfig, host_of
+from streamlog.model.settings.address import AMQP, NATS, REDIS, ListenerConfig, host_of
 from streamlog.node.node import build_node
 from streamlog.protocols.amqp.content import encode_content_frames
 from streamlog.protocols.amqp.methods import FRAME_BYTES_MAX, PROTOCOL_HEADER, encode_method_frame
@@ -50,6 +52,7 @@ from streamlog.protocols.kafka.messages.produce import (
     ProduceRequest,
     TopicProduceData,
 )
+from streamlog.protocols.redis import resp
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 PACKAGES: Final = ("streamlog/", "replication/", "consumer_groups/")
@@ -205,18 +208,24 @@ async def _commits(simulation: Simulation, client: Client) -> AsyncIterator[int]
         yield times * MEMBERS
 
 
+def _connect(client: Client, node: SimNode, service: str) -> ClientStream:
+    address = node.config.listeners[-1].advertised
+    return client.network.connect(address).stream(f"/{service}/Connection")
+
+
+async def _expect(stream: ClientStream, marker: bytes, times: int) -> None:
+    """Receive until `marker` has appeared this many times."""
+    while times > 0:
+        times -= (await stream.receive() or b"").count(marker)
+
+
 async def _amqp(simulation: Simulation, client: Client, *, at_once: int) -> AsyncIterator[int]:
     """A connection to each node in turn publishes with confirms, and acknowledges each delivery."""
     stream_of = {}
     content = encode_content_frames(1, bytes(2), VALUE, FRAME_BYTES_MAX)
 
-    async def expect_all(stream: ClientStream, marker: bytes, times: int) -> None:
-        while times > 0:
-            times -= (await stream.receive() or b"").count(marker)
-
     for node_id, node in simulation.cluster.nodes.items():
-        address = node.config.listeners[-1].advertised
-        stream = stream_of[node_id] = client.network.connect(address).stream("/AMQP/Connection")
+        stream = stream_of[node_id] = _connect(client, node, "AMQP")
         await stream.send(
             PROTOCOL_HEADER
             + encode_method_frame(0, "connection.start-ok", {}, "PLAIN", b"\0guest\0guest", "")
@@ -227,20 +236,57 @@ async def _amqp(simulation: Simulation, client: Client, *, at_once: int) -> Asyn
             + encode_method_frame(1, "queue.declare", f"q{node_id}", *[0] * 5, {})
             + encode_method_frame(1, "basic.consume", "", "worker", *[0] * 4, {})
         )
-        await expect_all(stream, b"worker", 1)
+        await _expect(stream, b"worker", 1)
     await asyncio.sleep(1)
     for rounds in range(4), range(4, 16):
         for node_id, stream in stream_of.items():
             start = encode_method_frame(1, "basic.publish", "", f"q{node_id}", 0, 0)
             for number in rounds:
                 await stream.send((start + content) * at_once)
-                await expect_all(stream, b"worker", at_once)
+                await _expect(stream, b"worker", at_once)
                 tags = range(number * at_once, (number + 1) * at_once)
                 await stream.send(
                     b"".join(encode_method_frame(1, "basic.ack", n + 1, 0) for n in tags)
                 )
                 await asyncio.sleep(PAUSE_S)
         yield len(rounds) * len(stream_of) * at_once
+
+
+async def _redis(simulation: Simulation, client: Client, *, per_node: int) -> AsyncIterator[int]:
+    """Clients on each node send one XADD at a time, all to the same stream."""
+    command = resp.encode([b"XADD", b"stream", b"*", b"value", VALUE], 2)
+    nodes = simulation.cluster.nodes.values()
+    streams = [_connect(client, node, "Redis") for node in nodes for _ in range(per_node)]
+
+    async def add(stream: ClientStream, times: int) -> None:
+        for _ in range(times):
+            await stream.send(command)
+            await _expect(stream, b"$", 1)
+
+    await add(streams[0], 1)
+    await asyncio.sleep(1)
+    for times in 2, 8:
+        await asyncio.gather(*(add(stream, times) for stream in streams))
+        yield times * len(streams)
+
+
+async def _nats(simulation: Simulation, client: Client, *, is_local: bool) -> AsyncIterator[int]:
+    """A client sends one request at a time to a responder on its own node, or on another."""
+    nodes = list(simulation.cluster.nodes.values())
+    requester = _connect(client, nodes[0], "Nats")
+    responder = _connect(client, nodes[0 if is_local else 1], "Nats")
+    options = b'{"verbose":false,"pedantic":false,"headers":true,"no_responders":true}'
+    for stream, subject in (requester, b"_INBOX.a.*"), (responder, b"prices"):
+        await stream.send(b"CONNECT %b\r\nSUB %b 1\r\nPING\r\n" % (options, subject))
+        await _expect(stream, b"PONG", 1)
+    payload = b"%d\r\n%b\r\n" % (len(VALUE), VALUE)
+    for numbers in range(4), range(4, 34):
+        for number in numbers:
+            await requester.send(b"PUB prices _INBOX.a.%d %b" % (number, payload))
+            await _expect(responder, b"MSG", 1)
+            await responder.send(b"PUB _INBOX.a.%d %b" % (number, payload))
+            await _expect(requester, b"MSG", 1)
+        yield len(numbers)
 
 
 CASES: Final[dict[str, Case]] = {
@@ -254,6 +300,9 @@ CASES: Final[dict[str, Case]] = {
     "commits": _commits,
     "amqp": partial(_amqp, at_once=1),
     "amqp-busy": partial(_amqp, at_once=50),
+    "redis-crowd": partial(_redis, per_node=17),
+    "nats": partial(_nats, is_local=False),
+    "nats-local": partial(_nats, is_local=True),
 }
 
 
@@ -266,22 +315,22 @@ def count_calls(case: str) -> dict[str, float]:
     ):
         simulation = Simulation(OPTIONS, build_node)
         try:
-            return _count(simulation, CASES[case], has_amqp=case.startswith("amqp"))
+            return _count(simulation, CASES[case], case.partition("-")[0])
         finally:
             simulation.dispose()
             del simulation
 
 
-def _count(simulation: Simulation, case: Case, *, has_amqp: bool) -> dict[str, float]:
+def _count(simulation: Simulation, case: Case, protocol: str) -> dict[str, float]:
     scheduler, client = simulation.scheduler, simulation.workload.client("client")
     scheduler.after_turn = None  # The checks of invariants call the nodes' code.
     simulation.fabric.conditions.delay_ms = HOP_MS, HOP_MS
     for node in simulation.cluster.nodes.values():
         node.disk.latency = DiskLatency(sync_ms=(FSYNC_MS, FSYNC_MS))
-        if has_amqp:
+        if protocol in (AMQP, NATS, REDIS):
             address = f"{host_of(node.address)}:5672"
             node.config = replace(
-                node.config, listeners=(ListenerConfig(AMQP, AMQP, address, address),)
+                node.config, listeners=(ListenerConfig(protocol, protocol, address, address),)
             )
         simulation.cluster.start(node)
     scheduler.complete(simulation.workload.create_topic(), WITHIN_S)

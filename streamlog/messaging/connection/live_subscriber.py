@@ -96,6 +96,11 @@ class LiveSubscriber:
         """Whether every node knows which subscriptions this connection has."""
         return self._routes.announced_edit_count >= self._last_route_edit
 
+    @property
+    def can_route_every_key(self) -> bool:
+        """Whether `is_announced` is true, and `wait_until_routable` would wait for no key."""
+        return self.is_announced and not self._routes.unannounced.routes
+
     async def wait_until_announced(self) -> None:
         """Wait until every node knows which subscriptions this connection has added or removed.
 

@@ -4,6 +4,9 @@ A batch is sent once to each node that has subscribers for some of it, and the n
 the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of the
 subscribers.
 
+If all subscribers are on the publisher's node and no earlier batch is under way, they get a small batch at
+once, without a task or an answer.
+
 A group with members on several nodes divides the batch into consecutive parts, one for each node.
 
 Invariants:
@@ -16,7 +19,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, count
 from typing import Final
 
@@ -78,6 +81,7 @@ class LiveRelay:
         self._link_ids = count(_FIRST_BATCH_LINK_ID)
         self.subscribers: dict[LiveRecipient, None] = {}
         self.waiting_bytes = self._cut_off_check_count = 0
+        self._deliveries_until_yield = STEPS_PER_YIELD
         self._unreachable_nodes: set[int] = set()
         """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
 
@@ -95,6 +99,30 @@ class LiveRelay:
             )
 
     # At the publisher's node.
+
+    def try_deliver_locally(self, vhost: str, records: Sequence[bytes]) -> bool:
+        """Offer records to their subscribers right now, and return True, or else do nothing.
+
+        That is possible if the subscribers are few, all are on this node, and no group needs a choice
+        between several routes. The caller must have no `broadcast` under way.
+        """
+        local_routes = list[tuple[LocalRoute, int]]()
+        delivery_count = 0
+        for index, data in enumerate(records):
+            groups = set[str]()
+            key = to_text(Record.FromString(data).key)
+            for entry in self._mirror.topology.live_routes(vhost, key):
+                if (route := self.routes.by_number.get(entry.number)) is None:
+                    return False
+                delivery_count += 1 if entry.group else len(route.subscriptions)
+                if delivery_count >= self._deliveries_until_yield or entry.group in groups:
+                    return False
+                if entry.group:
+                    groups.add(entry.group)
+                local_routes.append((route, index))
+        for _ in self._offer_in_steps(records, local_routes, []):
+            pass
+        return True
 
     async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
         """Send records to their subscribers on all nodes, and return how many may have been lost."""
@@ -200,31 +228,53 @@ class LiveRelay:
 
     def handle_batch(self, request: pb.CarryRequest, respond: Respond) -> None:
         """Deliver a batch of messages to this node's subscribers, and then answer the sending node."""
-        self._tasks.start(self._deliver(request, respond), "deliver live messages")
-
-    async def _deliver(self, request: pb.CarryRequest, respond: Respond) -> None:
         batch = request.live
+        routes = map(self.routes.by_number.get, batch.routes)
         missed_positions = list[int]()
-        step_count = 0
-        messages = [
-            DecodedMessage(MessageRow(record=record), self._clock) for record in batch.records
-        ]
-        for position, (index, route_number) in enumerate(
-            zip(batch.indexes, batch.routes, strict=True)
-        ):
-            route = self.routes.by_number.get(route_number)
-            message = messages[index]
-            if route is None or route.entry.group:
-                if route is None or not _offer_round_robin(route, message):
-                    missed_positions.append(position)
+        steps = self._offer_in_steps(
+            batch.records, zip(routes, batch.indexes, strict=True), missed_positions
+        )
+
+        def answer() -> None:
+            respond(pb.CarryResponse(link=request.link, missed=missed_positions))
+
+        async def finish() -> None:
+            for _ in steps:
+                await asyncio.sleep(0)
+            answer()
+
+        if next(steps, False):
+            self._tasks.start(finish(), "deliver live messages")
+        else:
+            answer()
+
+    def _offer_in_steps(
+        self,
+        records: Sequence[bytes],
+        copies: Iterable[tuple[LocalRoute | None, int]],
+        missed_positions: list[int],
+    ) -> Iterator[bool]:
+        """Offer each route the record with its index, and yield True when the event loop needs a turn.
+
+        The positions of the copies that found no route, or no member of a group, are added to
+        `missed_positions`.
+        """
+        messages = [DecodedMessage(MessageRow(record=record), self._clock) for record in records]
+        for position, (route, index) in enumerate(copies):
+            if route is None:
+                missed_positions.append(position)
                 continue
-            for subscription in list(route.subscriptions):
-                subscription.recipient.offer(subscription, message)
-                if not (step_count := step_count + 1) % STEPS_PER_YIELD:
+            for subscription in (None,) if route.entry.group else list(route.subscriptions):
+                if subscription is not None:
+                    subscription.recipient.offer(subscription, messages[index])
+                elif not _offer_round_robin(route, messages[index]):
+                    missed_positions.append(position)
+                self._deliveries_until_yield -= 1
+                if self._deliveries_until_yield <= 0:
                     self._close_slowest_if_full()
-                    await asyncio.sleep(0)
+                    yield True
+                    self._deliveries_until_yield = STEPS_PER_YIELD
         self._close_slowest_if_full()
-        respond(pb.CarryResponse(link=request.link, missed=missed_positions))
 
     def _close_slowest_if_full(self) -> None:
         if self.waiting_bytes <= NODE_BYTES_MAX:
@@ -248,6 +298,13 @@ class LiveWriter(BatchWriter[bytes]):
         self._vhost = vhost
         self._relay = relay
         self._counters = counters
+
+    def put(self, records: Sequence[bytes], done: Callable[[Refusals], None]) -> None:
+        """Send records after all earlier ones, and call `done`, possibly before this returns."""
+        if not self._is_sending and self._relay.try_deliver_locally(self._vhost, records):
+            done({})
+        else:
+            super().put(records, done)
 
     async def _store_batch(self, records: list[bytes]) -> Refusals:
         if lost_count := await self._relay.broadcast(self._vhost, records):

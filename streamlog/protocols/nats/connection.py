@@ -38,6 +38,7 @@ WORK_PER_TURN: Final = 64 << 10
 """A connection yields after this many bytes, and each operation counts as WORK_PER_OPERATION more."""
 WORK_PER_OPERATION: Final = 256
 
+_OK: Final = b"+OK\r\n"
 _LOG = logging.getLogger(__name__)
 
 
@@ -108,7 +109,13 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
             self._output.add(_encode_info(self._resources, listener_name))
         while self._close_reason is None:
             while (operation := wire.peek_operation(buffer)) is None:
-                if not await self._wait_for_bytes(len(buffer) + 1):
+                if not await (
+                    self._wait_for_bytes(len(buffer) + 1)
+                    if buffer or self._pubsub is None
+                    else self._handle_input_until_stuck(
+                        partial(self._publish_at_once, self._pubsub)
+                    )
+                ):
                     return
             if self._pubsub is None:
                 self._pubsub = await self._handle_connect(operation)
@@ -139,31 +146,63 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
             session.on_stopping = self._announce_lame_duck_mode
         return NatsPubSub(session, self._output, options, self.end)
 
+    def _publish_at_once(self, pubsub: NatsPubSub) -> None:
+        """Publish the messages at the start of the input, as far as that needs no waiting."""
+        buffer = self._stream.buffer
+        work = 0
+        while (
+            buffer
+            and work < WORK_PER_TURN
+            and self._close_reason is None
+            and (operation := wire.peek_operation(buffer)) is not None
+            and operation.name.endswith(b"PUB")
+            and operation.end <= len(buffer)
+            and pubsub.may_publish
+        ):
+            self._publish(pubsub, operation)
+            del buffer[: operation.end]
+            work += operation.end + WORK_PER_OPERATION
+        if not buffer:
+            pubsub.send_now()
+
+    def _publish(self, pubsub: NatsPubSub, operation: NatsOperation) -> None:
+        if operation.name == b"HPUB" and not self._options.headers:
+            raise NatsError(wire.UNKNOWN_OPERATION, "HPUB needs the option headers in CONNECT")
+        subject, reply = operation.arguments
+        headers, body = operation.payload(self._stream.buffer)
+        try:
+            pubsub.publish(subject, reply, headers, body)
+        except NatsError as error:
+            self._refuse_operation(error)
+        else:
+            if self._options.verbose:
+                self._output.add(_OK)
+
     async def _handle_operation(self, pubsub: NatsPubSub, operation: NatsOperation) -> None:
         name = operation.name
-        arguments = operation.arguments
-        if name == b"HPUB" and not self._options.headers:
-            raise NatsError(wire.UNKNOWN_OPERATION, "HPUB needs the option headers in CONNECT")
-        payload = operation.payload(self._stream.buffer) if name.endswith(b"PUB") else ()
+        if name.endswith(b"PUB"):
+            await pubsub.wait_until_may_publish(operation.arguments[0])
+            self._require_session()
+            self._publish(pubsub, operation)
+            return
         try:
-            if payload:
-                subject, reply = arguments
-                await pubsub.wait_until_may_publish(subject)
-                self._require_session()
-                pubsub.publish(subject, reply, *payload)
-            elif name == b"SUB":
-                await pubsub.subscribe(*arguments)
+            if name == b"SUB":
+                await pubsub.subscribe(*operation.arguments)
             elif name == b"UNSUB":
-                await pubsub.unsubscribe(*arguments)
+                await pubsub.unsubscribe(*operation.arguments)
             elif name == b"PING":
                 await pubsub.flush()
                 self._send_pong()
         except NatsError as error:
-            self._resources.count_refusal(self.metrics_method_label, error.code.name)
-            self._send_close_error(error)
+            self._refuse_operation(error)
         else:
             if self._options.verbose and name not in (b"PING", b"PONG", b"+OK"):
-                self._output.add(b"+OK\r\n")
+                self._output.add(_OK)
+
+    def _refuse_operation(self, error: NatsError) -> None:
+        """Send the client an error that does not end its connection."""
+        self._resources.count_refusal(self.metrics_method_label, error.code.name)
+        self._send_close_error(error)
 
     def _require_session(self) -> MessagingSession:
         """Return the messaging session. Raises HangUp if the connection has ended meanwhile."""

@@ -87,6 +87,11 @@ class NatsPubSub:
             if subscription not in self._subscriber.subscriptions:
                 del self._subscription_by_sid[sid]
 
+    @property
+    def may_publish(self) -> bool:
+        """Whether a message with any subject may be published without `wait_until_may_publish`."""
+        return self._subscriber.can_route_every_key and self._session.flow.may_publish
+
     async def wait_until_may_publish(self, subject: bytes) -> None:
         """Wait until all nodes know this client's subscriptions, and flow control allows publishing."""
         if not self._subscriber.is_announced:
@@ -118,6 +123,10 @@ class NatsPubSub:
             self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
         elif has_failed:
             self._send_server_reply(reply, _NO_RESPONDERS, b"")
+
+    def send_now(self) -> None:
+        """Send the published messages now, instead of at the end of the event loop's turn."""
+        self._publisher.send_now()
 
     async def flush(self) -> None:
         """Wait until the client's earlier operations have taken effect, and its deliveries are sent.

@@ -3,11 +3,18 @@
 import gc
 import json
 import weakref
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
+from streamlog.messaging.connection.live_subscriber import LiveSubscriber
+from streamlog.messaging.transport import live_relay
+from streamlog.messaging.transport.live_relay import LiveRelay
 from streamlog.model.access.entries import Quota, User
+from streamlog.model.messaging.envelope import Envelope
+from streamlog.protocols.messaging.listeners import PublishOnlyListener
+from streamlog.protocols.nats.connection import NatsConnection
 from tests.support.simulated.nats_world import NatsWorld, pub
 from tests.support.simulated.queue_world import values
 from tests.support.simulated.redis_world import CLOSED
@@ -242,3 +249,56 @@ def test_ended_subscriptions_and_connections_are_freed(world):
         assert freed() is None
     finally:
         gc.enable()
+
+
+def test_a_message_between_clients_of_one_node_needs_no_task(world, monkeypatch):
+    sender, reader, member = world.nats(), world.nats(), world.nats()
+    reader.do("SUB a 1")
+    member.do("SUB a g 2")
+    monkeypatch.delattr(NatsConnection, "_handle_operation")
+    monkeypatch.delattr(LiveRelay, "broadcast")
+    sender.write(b"PUB a r 1\r\nx\r\nPUB a 1\r\ny\r\n")
+    assert reader.take() == ["MSG a 1 r 1\r\nx", "MSG a 1 1\r\ny"]
+    assert member.take() == ["MSG a 2 r 1\r\nx", "MSG a 2 1\r\ny"]
+
+
+def test_a_group_with_several_patterns_on_one_node_gets_a_message_once(world):
+    client = world.nats()
+    client.do("SUB a.b g 1", "SUB a.* g 2")
+    assert len(client.do(pub("a.b"))) == 1
+
+
+@pytest.mark.parametrize("world", [3], indirect=True)
+def test_a_local_message_does_not_overtake_one_that_waits_for_another_node(world):
+    sender, reader = world.nats(), world.nats()
+    reader.do("SUB * 1")
+    world.nats(node=2).do("SUB far 1")
+    world.scheduler.pause(distant_loop := world.node(2).life.loop)
+    for number, subject in enumerate((b"far", b"far", b"near")):
+        sender.write(b"PUB %b 1\r\n%d\r\n" % (subject, number)).take(0.01)
+    world.scheduler.resume(distant_loop)
+    assert [each[-1] for each in reader.take()] == ["0", "1", "2"]
+
+
+def test_a_node_yields_between_the_deliveries_of_many_small_publishers(world, monkeypatch):
+    """All messages of one turn of the event loop are delivered at the same virtual time."""
+    monkeypatch.setattr(live_relay, "STEPS_PER_YIELD", 10)
+    monkeypatch.setattr(world.parts(1).messaging.core.relay, "_deliveries_until_yield", 10)
+    reader, offers_by_time, offer = world.nats(), Counter(), LiveSubscriber.offer
+    reader.do(*(f"SUB a {sid}" for sid in range(4)))
+    sessions = world.parts(1).messaging.sessions.values()
+    publisher = world.on(1, list(sessions)[-1].open_channel, PublishOnlyListener(print)).publisher
+
+    def counted(*arguments):
+        offers_by_time[world.scheduler.now] += 1
+        return offer(*arguments)
+
+    def publish_many():
+        for _ in range(20):
+            publisher.publish(Envelope("amq.topic", "a"), b"")
+            publisher.send_now()
+
+    monkeypatch.setattr(LiveSubscriber, "offer", counted)
+    world.on(1, publish_many)
+    assert len(reader.take()) == 80
+    assert max(offers_by_time.values()) <= 10

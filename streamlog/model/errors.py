@@ -329,8 +329,8 @@ class Reason(Enum):
         ABORTED,
         "The coordinator has aborted the transaction, because of its timeout or for an operator."
         " None of its records or offsets count.",
-        "Get a new epoch, and repeat the work in another transaction. Use shorter transactions or a"
-        " longer timeout.",
+        "Repeat the work in another transaction, under a new epoch, which client libraries get by"
+        " themselves. Use shorter transactions or a longer timeout.",
     )
     CONCURRENT_TRANSACTIONS = ReasonInfo(
         UNAVAILABLE,

@@ -87,7 +87,7 @@ async def create_queue(
 
     Each message goes to one worker, and is redelivered if it fails. After its last attempt it moves
     to the topic QUEUE.dlq, which is created for that purpose. Use --set dead.letter.topic=TOPIC for
-    another topic, or leave the value empty for none. Consumer groups and other queues can read the
+    an existing topic, or leave the value empty for none. Consumer groups and other queues can read the
     same topics independently.
     """
     from streamlog.client import Binding

@@ -6,9 +6,11 @@ after a failover too. All trims that a batch's entries ask for become one.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from replication.ports import Clock
 from streamlog.messaging.transport.stream import StreamBounds, StreamTrim, TopicStream
@@ -23,6 +25,12 @@ from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.v1.record_pb2 import Record
+
+GATHERING_TURNS: Final = 2
+"""After a batch with several entries, the next one waits for this many turns of the event loop.
+
+The replies are written in the first, and the next entries of the quickest clients are read in the second.
+"""
 
 AddResult = EntryId | StreamlogError
 
@@ -79,6 +87,8 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
             for addition, result in zip(records, results, strict=True):
                 addition.done(result)
             break
+        for _ in range(GATHERING_TURNS if len(records) > 1 else 0):
+            await asyncio.sleep(0)
         return {}
 
 

@@ -141,17 +141,18 @@ protocols-lane-2:
 
 # The exhaustive tier has ten parts, and CI runs one of them for each commit. Single tests and outside
 # suites are dealt out by their names. These targets install or build much, so each stays whole.
+# The longest ones share their parts with the shortest outside suites.
 PARTS := 0 1 2 3 4 5 6 7 8 9
-SUITES_0 := test-clients
-SUITES_1 := test-kafka
+SUITES_0 := exhaustive-sqs
+SUITES_1 := test-lowest
 SUITES_2 := test-amqp
 SUITES_3 := test-mqtt
 SUITES_4 := test-stomp test-nats
 SUITES_5 := test-jms
 SUITES_6 := test-pubsub test-redis
 SUITES_7 := test-servicebus
-SUITES_8 := test-lowest
-SUITES_9 := exhaustive-sqs
+SUITES_8 := test-clients
+SUITES_9 := test-kafka
 ifneq ($(filter-out $(PARTS),$(PART)),)
 $(error PART must be one of $(PARTS), and not $(PART))
 endif
